@@ -1,11 +1,11 @@
 # shellcheck shell=bash disable=SC2034
-# For the benchmarks that compare WAL with the daily partitions of daily.sql.
-# ROWS is the most records that the extension retains.
+# For the benchmarks of WAL.  ROWS is the most records that the extension retains.
 #
 # The run plays one simulated minute after another, with the true number of messages between two
-# checkpoints.  The partitions play a whole day, because the day's index grows until midnight.  Only that
+# checkpoints.  The partitions of daily.sql play a whole day, because the day's index grows until midnight.  Only that
 # day's partition is written, so the earlier ones stay empty.  The extension is full, and plays an eighth of
-# its retention, or five hours if that is more.  The text of partitions.sh lists the shortcuts.
+# its retention, or five hours if that is more.  A single table is full too, and plays a fifth of its
+# retention, which is when autovacuum starts by default.  The text of partitions.sh lists the shortcuts.
 
 # shellcheck source=bench/inbox.sh
 . "$(dirname "$0")/inbox.sh"
@@ -22,29 +22,46 @@ start_own
 # claims SYSTEM: claims the messages from low to high, with a row for each one that is new
 claims()
 {
-    local messages="FROM generate_series(low, high) i"
+    local messages="FROM generate_series(low, high) i" digest=""
     local insert="INSERT INTO daily_inbox SELECT id(i), day_of(i), 1 $messages"
 
+    [ "$fingerprint" = false ] || digest=", fingerprint_of(i)"
     case $1 in
-        inbox) echo "PERFORM $messages WHERE idem_claim(id(i), '$consumer') = 'claimed'" ;;
+        inbox) echo "PERFORM $messages WHERE idem_claim(id(i), '$consumer'$digest) = 'claimed'" ;;
+        portable) echo "PERFORM $messages WHERE portable.idem_claim(id(i), '$consumer'$digest) = 'claimed'" ;;
+        tuned) echo "INSERT INTO tuned_inbox SELECT id(i), arrival(i), 1$digest $messages ON CONFLICT DO NOTHING" ;;
+        plain) echo "INSERT INTO plain_inbox SELECT id(i), '$consumer', arrival(i)$digest $messages ON CONFLICT DO NOTHING" ;;
         probed) echo "$insert" ;;
         dated) echo "$insert ON CONFLICT DO NOTHING" ;;
+    esac
+}
+
+# upkeep SYSTEM MINUTES: what follows each minute's claims
+upkeep()
+{
+    local expired_until="arrival(last - $rows)"
+
+    case $1 in
+        inbox) echo "CALL maintain();" ;;
+        # A sweep starts ten times per retention period, which is twice per run.
+        portable) echo "IF minute + 1 IN ($2 / 2, $2) THEN CALL sweep_portable($expired_until); END IF;" ;;
+        tuned | plain) echo "IF minute % 60 = 59 OR minute + 1 = $2 THEN
+                EXECUTE 'DELETE FROM $1_inbox WHERE received_at <= \$1' USING $expired_until; COMMIT;
+            END IF;" ;;
     esac
 }
 
 # play SYSTEM EARLIER_MESSAGES MINUTES INTERVAL: the bytes of WAL, with a checkpoint in each interval
 play()
 {
-    local earlier=$2 minutes=$3 interval=$4 tick="" upkeep="" offset=0
+    local earlier=$2 minutes=$3 interval=$4 tick="" offset=0
 
     if [ "$1" = inbox ]; then
         tick="CALL pass('1 min', marks => 30); COMMIT;"
-        upkeep="CALL maintain();"
         # The checkpoint moves through its interval, or it would keep step with the packing.
         offset="(minute / $interval * $interval + $interval / 2) * $interval / $minutes"
     fi
     sql <<SQL
-SET plan_cache_mode = force_generic_plan;
 DO \$\$
 DECLARE
     total numeric := 0;
@@ -68,7 +85,7 @@ BEGIN
             COMMIT;
             total := total + $commit_bytes * (claimed - 1);
         END LOOP;
-        $upkeep
+        $(upkeep "$1" "$minutes")
         total := total + (pg_current_wal_insert_lsn() - before);
     END LOOP;
     PERFORM set_config('bench.total', total::text, false);
@@ -115,10 +132,24 @@ measure_partitions()
     disk[$1]=$(sql -c "SELECT round(pg_total_relation_size(partition_of(day_of($rows + 1))) / $rate.0)")
 }
 
+# measure_table tuned|plain|portable
+measure_table()
+{
+    local minutes=$((14 * 1440 / 5)) interval bytes vacuum
+
+    for interval in $intervals; do
+        fill "$rows" "$ids" "$1"
+        bytes=$(play "$1" "$rows" "$minutes" "$interval")
+        vacuum=$(wal_of sql -c "VACUUM $(table_of "$1")")
+        wal[$1,$interval]=$(calc "($bytes + $vacuum) / $((minutes * rate / 1440))" %.0f)
+    done
+    disk[$1]=$(bytes_per_record "$1")
+}
+
 # start_over KIND RATE: empty systems, for these ids and so many messages a day
 start_over()
 {
-    rate=$2
+    ids=$1 rate=$2
     rows=$((14 * rate)) batch=$((rate > shortcuts_above ? shared_by : 1))
-    fill "$rows" "$1"
+    fill "$rows" "$ids"
 }

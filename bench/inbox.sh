@@ -43,15 +43,15 @@ set_checksums()
     start_own
 }
 
-# claim_in SYSTEM ID TIME [FINGERPRINT]: the statement with which a system claims a uuid.
+# claim_in SYSTEM ID TIME: the statement with which a system claims a uuid.
 # The systems probed and dated are the two ways to use the partitions of daily.sql.
 claim_in()
 {
     case $1 in
-        inbox) echo "SELECT idem_claim($2, '$consumer'${4:+, $4})" ;;
-        portable) echo "SELECT portable.idem_claim($2, '$consumer'${4:+, $4})" ;;
-        tuned) echo "INSERT INTO tuned_inbox VALUES ($2, $3, 1${4:+, $4}) ON CONFLICT DO NOTHING" ;;
-        plain) echo "INSERT INTO plain_inbox VALUES ($2, '$consumer', $3${4:+, $4}) ON CONFLICT DO NOTHING" ;;
+        inbox) echo "SELECT idem_claim($2, '$consumer')" ;;
+        portable) echo "SELECT portable.idem_claim($2, '$consumer')" ;;
+        tuned) echo "INSERT INTO tuned_inbox VALUES ($2, $3, 1) ON CONFLICT DO NOTHING" ;;
+        plain) echo "INSERT INTO plain_inbox VALUES ($2, '$consumer', $3) ON CONFLICT DO NOTHING" ;;
         probed) echo "SELECT lock_and_probe($2, $3, 1::smallint)" ;;
         dated) echo "INSERT INTO daily_inbox VALUES ($2, $3, 1) ON CONFLICT DO NOTHING" ;;
     esac

@@ -1,5 +1,5 @@
 #!/bin/bash
-# WAL per message and disk per record, compared with the daily partitions of daily.sql.  SIZES are the
+# The comparison of wal.sh with the daily partitions of daily.sql, for a busier inbox.  SIZES are the
 # messages a day, and KINDS the ids.  days.sh describes the run.
 
 # shellcheck source=bench/days.sh
@@ -10,14 +10,13 @@ set_checksums off
 cat <<TEXT
 ## Daily partitions
 
-These are [the two correct forms](../start/comparison.md#daily-partitions) of an inbox with a partition for each day.
-The WAL per message includes the commit and all maintenance except freezing, without compression or data checksums.
+This is the same simulation for a busier inbox, without compression or data checksums.
 
 | Ids | Messages a day | Minutes between checkpoints | Extension, WAL bytes | Lock and probe, WAL bytes | Day from the message, WAL bytes |
 |---|--:|--:|--:|--:|--:|
 TEXT
 for kind in ${KINDS:-uuid4 uuid7}; do
-    for rate in ${SIZES:-70000 2000000}; do
+    for rate in ${SIZES:-2000000}; do
         start_over "$kind" "$rate"
         measure_extension
         measure_partitions probed
@@ -34,7 +33,6 @@ cat <<TEXT
 |---|--:|--:|--:|
 $(cat "$work/sizes")
 
-The clock is simulated, only one day's partition is filled, and the lock and the probe are skipped, since they write no WAL.
 Above $shortcuts_above messages a day, $shared_by claims share a transaction, and $commit_bytes bytes are added for each commit saved.
 The extension retains 14 days, but at most $most_records records. With that cap, its WAL lacks the
 largest merges, and its unpacked rows take a larger share of the disk space.
