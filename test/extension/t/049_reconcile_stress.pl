@@ -403,7 +403,19 @@ sub end_worker
 my %steps;
 my $maintenance = Connection->open;
 my $crashes = 0;
-while (time() < $started + $seconds)
+
+# A busy machine needs longer for the rare events that the last checks expect.
+sub is_enough
+{
+	my $overtime = time() - $started - $seconds;
+
+	return 0 if $overtime < 0;
+	return 1 if $overtime > $PostgreSQL::Test::Utils::timeout_default;
+	return $steps{merged}
+	  && $maintenance->ask(q{SELECT count(*) FROM call WHERE op = 'abandon'}) > 0;
+}
+
+until (is_enough())
 {
 	my $i = int rand @pids;
 
