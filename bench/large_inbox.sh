@@ -1,6 +1,6 @@
 #!/bin/bash
 # What a session and maintenance cost when the inbox has hundreds of millions of records.  ROWS is
-# their number.  The default takes about an hour to fill, and needs 35 bytes of disk for each record.
+# their number.  The default takes over an hour to fill, and needs 35 bytes of disk for each record.
 #
 # The times are elapsed times, so they include reading from the disk.  Each claim has a transaction of its own.
 

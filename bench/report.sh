@@ -17,7 +17,8 @@ for name; do
 done
 
 # These sections name their own server or machine, or count only bytes.
-[ -e "$results/memory.md" ] || compgen -G "$results/partitions*.md" >/dev/null || cat >"$results/machine.md" <<TEXT
+[ -e "$results/memory.md" ] || [ -e "$results/large_inbox.md" ] ||
+    compgen -G "$results/partitions*.md" >/dev/null || cat >"$results/machine.md" <<TEXT
 Measured on PostgreSQL $(pg_config --version | cut -d ' ' -f 2) in the C locale, with $(nproc) cores
 ($(lscpu | sed -n 's/^Model name: *//p' | head -n 1)) shared by clients and server.
 TEXT
