@@ -53,8 +53,8 @@ typedef struct LogLine
 {
 	char	   *message_id;
 	const char *consumer;
-	int32		attempt;
 	TimestampTz received_at;
+	int32		attempt;
 	Repetition	repetition;
 } LogLine;
 
@@ -169,8 +169,8 @@ describe_record(const IdemRecord *record)
 	LogLine		line = {
 		.message_id = idem_message_id_text(record->values[IDEM_MESSAGE_ID]),
 		.consumer = idem_consumer_name(DatumGetInt32(record->values[IDEM_CONSUMER_ID])),
-		.attempt = DatumGetInt32(record->values[IDEM_ATTEMPT]),
-		.received_at = DatumGetTimestampTz(record->values[IDEM_RECEIVED_AT])
+		.received_at = DatumGetTimestampTz(record->values[IDEM_RECEIVED_AT]),
+		.attempt = DatumGetInt32(record->values[IDEM_ATTEMPT])
 	};
 
 	return line;
