@@ -203,5 +203,15 @@ like(
 	qr/message "effect:untried".*\n.*\n.*HINT: +Its repetition has been due .* Start a runner/,
 	'the hint says if a runner is missing');
 
+# The worker acts as the tables' owner, and a new one may not read idem_attention.
+$node->safe_psql(
+	'postgres', q{
+	CREATE ROLE new_owner;
+	SELECT format('ALTER TABLE %s OWNER TO new_owner', oid::regclass)
+	FROM pg_class WHERE relname ~ '^idem_' AND relkind = 'r' \gexec});
+$node->wait_for_log(qr/message "effect:repeated" of consumer "shop" needs attention/);
+unlike(slurp_file($node->logfile), qr/permission denied/,
+	'without the right to see repetitions, the worker logs the effect instead of failing');
+
 $node->stop;
 done_testing();
