@@ -16,9 +16,8 @@ for name; do
     esac
 done
 
-# These sections name their own server or machine, or count only bytes.
-[ -e "$results/memory.md" ] || [ -e "$results/large_inbox.md" ] ||
-    compgen -G "$results/partitions*.md" >/dev/null || cat >"$results/machine.md" <<TEXT
+# The line names the machine of the default set's timings.  Counts of bytes do not depend on it.
+[ ! -e "$results/transaction.md" ] || cat >"$results/machine.md" <<TEXT
 Measured on PostgreSQL $(pg_config --version | cut -d ' ' -f 2) in the C locale, with $(nproc) cores
 ($(lscpu | sed -n 's/^Model name: *//p' | head -n 1)) shared by clients and server.
 TEXT
