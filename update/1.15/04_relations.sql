@@ -1,6 +1,0 @@
---
--- This update changes no table's definition, and no view that a claim, a delivery or a
--- relay reads.  Their calls can therefore begin on the functions of 1.14, and end on
--- those of 1.15.
---
--- @lock idem_attention
