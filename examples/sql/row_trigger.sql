@@ -1,6 +1,11 @@
--- Deduplicates the rows of a sink that runs no code of yours, such as Kafka Connect's JDBC sink or COPY.
--- Each row carries its message's id.  Register the consumer for the sink's role:
---     SELECT inbox.idem_setup('{payments}', role => 'sink');
+-- WARNING: If a message is split into several rows, this trigger silently drops all but one of them.  Give each row
+-- an id of its own, such as the message's id followed by the row's position in the message.
+-- WARNING: Do not use it with a loader that replaces rows by deleting them and inserting them again.  The trigger
+-- skips the new rows as duplicates, so the table silently loses both copies.
+-- The trigger deduplicates the rows of a sink that runs no code of yours, such as Kafka Connect's JDBC sink or COPY.
+-- As the role that has installed the inbox, give the sink's role its consumer, and leave that name out of idem_setup():
+--     SELECT inbox.idem_grant('sink', 'consumer');
+--     SELECT inbox.idem_register('payments', owner => 'sink');
 --
 -- A skipped row counts as zero rows inserted.  Some connectors refuse that, so try a duplicate with yours.
 -- Nothing else may skip a row, such as ON CONFLICT DO NOTHING or a later trigger, because its claim would commit.
@@ -9,7 +14,7 @@
 --
 -- The inbox keeps the ids if you empty the table, so the trigger silently skips those rows if you load them again.
 -- To restore them from a backup, disable the trigger, load them and enable it, all in one transaction.
--- Before the sink refills an empty table, run:
+-- Before the sink refills an empty table, run this as the role that has installed the inbox:
 --     CALL inbox.idem_forget_many('payments', received_from => '-infinity');
 
 CREATE TABLE payment (

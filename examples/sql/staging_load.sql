@@ -1,10 +1,14 @@
--- Loads a staging table in batches, with one row for each message id.  Register the consumer for the loader's role:
---     SELECT inbox.idem_setup('{sales}', role => 'loader');
+-- Loads a staging table in batches.  It keeps one row for each id, and silently discards the others, so if a message
+-- is split into several rows, give each row an id of its own.
+-- As the role that has installed the inbox, give the loader's role its consumer, and leave that name out of idem_setup():
+--     SELECT inbox.idem_grant('loader', 'consumer');
+--     SELECT inbox.idem_register('sales', owner => 'loader');
 -- Then repeat "SELECT load_sales(1000)", each time in a new transaction, until it returns 0.
 -- A row that raises an error fails its whole batch each time, until you correct or delete it.
 --
 -- The inbox keeps the ids if you empty the table sale, so load_sales() silently discards those rows if you stage them
--- again.  Restore a backup into sale itself.  Before you refill the empty table from staged rows, run:
+-- again.  Restore a backup into sale itself.
+-- Before you refill the empty table from staged rows, run this as the role that has installed the inbox:
 --     CALL inbox.idem_forget_many('sales', received_from => '-infinity');
 --
 -- Two shorter forms are wrong:

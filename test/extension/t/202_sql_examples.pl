@@ -28,6 +28,13 @@ sub source
 	return slurp_file(IdemPortable::path("examples/sql/$name.sql"));
 }
 
+sub as_installer
+{
+	my (@statements) = @_;
+
+	return join "\n", ($edition eq 'portable' ? 'SET ROLE master;' : ()), @statements, 'RESET ROLE;';
+}
+
 # Runs the example with its header's setup, and returns a session of that role.
 sub install
 {
@@ -35,9 +42,31 @@ sub install
 	my $file = source($name);
 	my ($grant) = $file =~ /^-- +(GRANT .*)$/m;
 
-	$node->safe_psql($edition, join "\n", $file, $file =~ /^-- +(SELECT .*)$/m,
+	$node->safe_psql($edition, join "\n", as_installer($file =~ /^-- +(SELECT .*)$/mg), $file,
 		$grant // "GRANT ALL ON ALL TABLES IN SCHEMA public TO $role");
 	return session_as($node, $edition, $role);
+}
+
+sub test_no_operator
+{
+	my ($name, $session) = @_;
+
+	is(ask($session, 'TABLE inbox.idem_dead_letters', 'SELECT inbox.idem_set_min_retention(NULL)'),
+		'42501 42501', "$edition: the header of $name makes nobody an operator");
+	return;
+}
+
+# The header's warning and its remedy.  STORED counts the rows whose ids begin with "split".
+sub test_split_message
+{
+	my ($name, $session, $target, $stored) = @_;
+	my $insert = sub { "INSERT INTO $target SELECT $_[0], line, 5 FROM generate_series(1, 3) line" };
+
+	like(source($name), qr/\A-- WARNING: .* several rows/, "$edition: $name begins by warning of a split message");
+	is(ask($session, $insert->(q{'split'})) . $node->safe_psql($edition, $stored), 1, "$edition: which keeps only one row");
+	is(ask($session, ($insert->(q{'split/' || line})) x 2) . $node->safe_psql($edition, $stored),
+		4, "$edition: whereas each row with an id of its own is stored once");
+	return;
 }
 
 # The statements load one row, whose id is known.
@@ -47,7 +76,7 @@ sub test_refill
 	my ($forget) = source($name) =~ /^-- +(CALL .*)$/m;
 	my @counts;
 
-	foreach my $step ("TRUNCATE $table", $forget)
+	foreach my $step ("TRUNCATE $table", as_installer($forget))
 	{
 		$node->safe_psql($edition, $step);
 		ask($session, @statements, @statements);
@@ -82,6 +111,11 @@ sub test_row_trigger
 	is( ask($sink, 'TRUNCATE payment', 'INSERT INTO payment SELECT i % 1500, 1, 10 FROM generate_series(1, 2000) i',
 			'SELECT count(*), count(DISTINCT message_id) FROM payment'),
 		'1500|1500', "$edition: a large batch");
+	test_no_operator('row_trigger', $sink);
+	test_split_message('row_trigger', $sink, 'payment', q{SELECT count(*) FROM payment WHERE message_id ^@ 'split'});
+	like(source('row_trigger'), qr/\A(?:--.*\n){2}-- WARNING: .* deleting/, "$edition: the next warning is of a loader that deletes");
+	is(ask($sink, 'TRUNCATE payment', pay('replaced'), 'BEGIN', 'DELETE FROM payment', pay('replaced'), 'COMMIT', $paid),
+		'', "$edition: which loses both copies");
 	test_refill('row_trigger', 'payment', $sink, pay('a'));
 	$node->safe_psql($edition, join ';', 'TRUNCATE payment', 'BEGIN', 'ALTER TABLE payment DISABLE TRIGGER claim', pay('a'),
 		'ALTER TABLE payment ENABLE TRIGGER claim', 'COMMIT');
@@ -138,6 +172,8 @@ sub test_view_trigger
 		CREATE TRIGGER audit BEFORE INSERT ON reading FOR EACH ROW EXECUTE FUNCTION audit()});
 	is(ask($sink, report(qw(d e))) . $stored->(), 'a b c d e',
 		"$edition: those rows can be sent again, and the table's trigger keeps its search path");
+	test_no_operator('view_trigger', $sink);
+	test_split_message('view_trigger', $sink, 'incoming_reading', q{SELECT count(*) FROM reading WHERE message_id ^@ 'split'});
 	test_refill('view_trigger', 'reading', $sink, report('a'));
 
 	is($stored->('SET session_replication_role = replica', report('g')), 'a', "$edition: a replica's session stores nothing");
@@ -189,6 +225,7 @@ sub test_staging_load
 		'claimed 60', "$edition: one load is under way");
 	is(answers_as($node, $edition, 'loader', "SET lock_timeout = '10s'", $load), '10', "$edition: another takes the other rows");
 	is(ask($loader, 'COMMIT', $load, $sold), '2D000 60 182|182', "$edition: a load completes only its own claims");
+	test_no_operator('staging_load', $loader);
 	test_refill('staging_load', 'sale', $loader, stage(1, 1), $load);
 	end_session($loader);
 	return;
