@@ -7,6 +7,7 @@
 BEGIN ISOLATION LEVEL READ COMMITTED;       -- to see the claims that commit while LOCK waits
 SET LOCAL lock_timeout = '5s';
 SET LOCAL statement_timeout = 0;
+SET LOCAL idle_in_transaction_session_timeout = 0;
 SET LOCAL search_path = pg_catalog, pg_temp;
 SET LOCAL row_security = off;               -- a policy must not hide any id
 \if :{?app}
