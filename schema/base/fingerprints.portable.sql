@@ -69,6 +69,3 @@ CREATE OR REPLACE FUNCTION @schema@.idem_short_id(id text) RETURNS text
 LANGUAGE sql IMMUTABLE STRICT PARALLEL SAFE
 RETURN CASE WHEN octet_length(id) <= 1024 AND NOT starts_with(id COLLATE "C", 'idem-sha256:') THEN id
 			ELSE 'idem-sha256:' || encode(sha256(convert_to(id, getdatabaseencoding())), 'hex') END;
-
-CREATE OR REPLACE FUNCTION @schema@.idem_version() RETURNS text
-LANGUAGE sql IMMUTABLE PARALLEL SAFE RETURN '@version@';

@@ -65,9 +65,3 @@ CREATE FUNCTION idem_register(
 COMMENT ON FUNCTION idem_register(text, interval, interval, name, bool) IS
 'advanced: creates a consumer or changes its policy; NULL leaves a value unchanged. owner: the role whose members may act for it. renew: whether a duplicate restarts the retention. Errors: 42501 unless the caller belongs to both the old and the new owner, 42704 for an unknown role';
 REVOKE ALL ON FUNCTION idem_register(text, interval, interval, name, bool) FROM PUBLIC;
-
-CREATE PROCEDURE idem_unregister(consumer text, unfinished bool DEFAULT false)
-	AS 'MODULE_PATHNAME' LANGUAGE C;
-COMMENT ON PROCEDURE idem_unregister(text, bool) IS
-'advanced: for operators, waits for open claims, then removes a consumer; its records are hidden, and expire as usual. unfinished: also forget its unfinished records. Errors: 42704 for an unknown consumer, 55000 if it has unfinished records or unsent messages';
-REVOKE ALL ON PROCEDURE idem_unregister(text, bool) FROM PUBLIC;

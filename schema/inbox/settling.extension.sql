@@ -1,5 +1,5 @@
 --
--- For operators in an incident: settling letters by cause, and correcting them
+-- For operators: settling entries, singly or by cause, and correcting letters
 --
 CREATE FUNCTION idem_settle_cause(
 	consumer text, entry text, cause text, action text, until timestamptz DEFAULT NULL
@@ -22,3 +22,30 @@ CREATE FUNCTION idem_correct(
 COMMENT ON FUNCTION idem_correct(anycompatible, text, bytea, jsonb) IS
 'advanced: for operators, replaces the body or the headers of an open letter, keeps the original, and records that in idem_resolution; false if no letter is open. Errors: 0A000 for a stream position or a two-phase attempt, 22004 if both are NULL';
 REVOKE ALL ON FUNCTION idem_correct(anycompatible, text, bytea, jsonb) FROM PUBLIC;
+
+CREATE FUNCTION idem_resolve(message_id anycompatible, consumer text, action text)
+	RETURNS bool
+	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
+COMMENT ON FUNCTION idem_resolve(anycompatible, text, text) IS
+'superseded: use idem_settle(). Applies complete, abandon, forget or dismiss to whichever entries a message has in idem_attention; true if anything changed';
+REVOKE ALL ON FUNCTION idem_resolve(anycompatible, text, text) FROM PUBLIC;
+
+CREATE FUNCTION idem_replay(
+	consumer text, message_ids anycompatiblearray DEFAULT NULL::text[], since timestamptz DEFAULT NULL
+) RETURNS int8
+	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
+COMMENT ON FUNCTION idem_replay(text, anycompatiblearray, timestamptz) IS
+'core: for operators, makes a consumer''s open dead letters and unsent messages due now, records that in idem_resolution, and returns how many; since: only those first stored then or later. Errors: 42704 for an unknown consumer';
+REVOKE ALL ON FUNCTION idem_replay(text, anycompatiblearray, timestamptz) FROM PUBLIC;
+
+CREATE FUNCTION idem_settle(message_id anycompatible, consumer text, entry text, action text) RETURNS bool
+	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
+COMMENT ON FUNCTION idem_settle(anycompatible, text, text, text) IS
+'advanced: for operators, acts on one entry of idem_attention or restores a dismissed letter, and records that in idem_resolution; false if the entry is gone. Errors: 22023 for an action that does not suit the entry, 0A000 to replay a stream position or a two-phase attempt';
+REVOKE ALL ON FUNCTION idem_settle(anycompatible, text, text, text) FROM PUBLIC;
+
+CREATE FUNCTION idem_dismiss_line(consumer text, key text, until timestamptz DEFAULT NULL) RETURNS int8
+	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
+COMMENT ON FUNCTION idem_dismiss_line(text, text, timestamptz) IS
+'advanced: for operators, dismisses the open letters of a key as one row of idem_dismissals, and returns how many. until: leaves out those stored later. Errors: 22004 without a key, 42704 for an unknown consumer';
+REVOKE ALL ON FUNCTION idem_dismiss_line(text, text, timestamptz) FROM PUBLIC;

@@ -1,10 +1,4 @@
----- Retention
-
-CREATE OR REPLACE FUNCTION @schema@.idem_get_retention(consumer text) RETURNS interval
-LANGUAGE plpgsql @definer@ AS $$
-BEGIN
-	RETURN greatest((@schema@._idem_settings()).retention, (@schema@._idem_get_consumer(consumer)).retention);
-END $$;
+---- Maintenance
 
 -- The subscription that fills the inbox.  Its publisher expires the records.
 -- A copy made with TEMPLATE has the original's pg_subscription_rel.

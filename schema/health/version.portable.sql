@@ -1,0 +1,4 @@
+---- The version
+
+CREATE OR REPLACE FUNCTION @schema@.idem_version() RETURNS text
+LANGUAGE sql IMMUTABLE PARALLEL SAFE RETURN '@version@';
