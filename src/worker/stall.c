@@ -42,9 +42,8 @@ idem_report_paused(IdemStall *stall, const char *reason)
 void
 idem_report_skipped(IdemStall *stall, Oid database, IdemSkip reason)
 {
-	/* The check "maintenance" of idem_health() recognizes the first. */
 	static const char *const reasons[] = {
-		[IDEM_SKIP_READ_ONLY] = "default_transaction_read_only is on for the server, the database or the bootstrap superuser",
+		[IDEM_SKIP_READ_ONLY] = IDEM_ERROR_READ_ONLY,
 		[IDEM_SKIP_TEMPLATE] = "the database is a template",
 		[IDEM_SKIP_NO_CONNECTIONS] = "the database does not allow connections",
 		[IDEM_SKIP_LOCKED] = "another transaction has locked the database or its pg_class"
