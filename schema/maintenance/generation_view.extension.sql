@@ -2,6 +2,9 @@
 -- The view idem_generation.  Its readers need no grant but that on
 -- idem_next_step().
 --
+-- The block "overdue_vacuum" of health/maintenance.extension.sql recognizes a holder in waits_for
+-- by how its text begins.  007_sql_names.pl keeps the two alike.
+--
 CREATE VIEW idem_generation AS
 	WITH ring AS (
 		SELECT pg_catalog.max(r.due_in) AS due_in,

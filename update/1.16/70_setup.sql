@@ -1,0 +1,4 @@
+--
+-- The steps of idem_setup() have names.
+--
+-- @shared setup/setup.shared.sql
