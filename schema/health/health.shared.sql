@@ -24,7 +24,7 @@ BEGIN
 		('ring', 'extension', 'No restore is incomplete or in conflict.'),
 		('version', 'extension', NULL),
 		('publications', NULL, 'No publication contains only part of the inbox.'),
-		('privileges', NULL, 'Only the owner and superusers may write to the tables.'),
+		('privileges', NULL, 'Only the owner, superusers and members of pg_write_all_data may write to the tables.'),
 		('casts', 'extension', 'No implicit cast conflicts with the operators on idem_id.'),
 		('persistence', 'extension', 'All tables and sequences are logged.'),
 		('persistence', 'portable', 'All tables are logged.'),

@@ -20,3 +20,8 @@
 -- @create idem_inbox_private._idem_invalid_retention_findings
 
 -- @replace idem_health_retention
+
+--
+-- The check "privileges" names pg_write_all_data.
+--
+-- @shared health/health.shared.sql

@@ -46,7 +46,8 @@ sql(q{
 # The versions, the relations that the update locks against others, and the open transactions.
 foreach my $update ([ '1.12', '1.13', '', { %consumers, monitor => $monitor } ],
 	[ '1.13', '1.14', 'idem_attention idem_generation idem_manifest', \%consumers ],
-	[ '1.14', '1.15', 'idem_attention', \%consumers ])
+	[ '1.14', '1.15', 'idem_attention', \%consumers ],
+	[ '1.15', '1.16', '', { %consumers, monitor => $monitor } ])
 {
 	my ($from, $to, $locked, $transactions) = @$update;
 	my @names = sort keys %$transactions;
