@@ -111,7 +111,25 @@ retention_in_catalog(GucSource outranked)
 	return found;
 }
 
-/* The retention in the configuration files, or NULL. */
+/*
+ * False if the files certainly did not name the retention when the server last
+ * read them.  It flags a defined setting that they name, whatever the value.
+ * The definition itself starts without that flag, so until the next reload any
+ * invalid value at load counts, which may also have hidden one from the files.
+ */
+static bool
+files_may_have_named_retention(void)
+{
+#ifdef EXEC_BACKEND
+	/* Without fork(), a process inherits neither the flag nor at_load. */
+	return true;
+#else
+	return (idem_setting_entry(RETENTION)->status & GUC_IS_IN_FILE) != 0 ||
+		(at_load.source != PGC_S_DEFAULT && at_load.reload_time == PgReloadTime);
+#endif
+}
+
+/* The retention in the configuration files, or NULL.  The parser logs each missing include_if_exists. */
 static const char *
 retention_in_files(void)
 {
@@ -120,11 +138,13 @@ retention_in_files(void)
 	const char *found = NULL;
 	bool		is_complete;
 
+	/* Only a reload, which needs sound files, removes a setting. */
+	if (at_load.source == PGC_S_FILE && at_load.reload_time == PgReloadTime)
+		return at_load.value;
+
 	is_complete = ParseConfigFile(ConfigFileName, true, NULL, 0, 0, DEBUG2, &first, &last);
 	is_complete &= ParseConfigFile(PG_AUTOCONF_FILENAME, false, NULL, 0, 0, DEBUG2, &first, &last);
-
-	/* Only a reload, which needs sound files, removes a setting. */
-	if (at_load.source == PGC_S_FILE && (at_load.reload_time == PgReloadTime || !is_complete))
+	if (at_load.source == PGC_S_FILE && !is_complete)
 		return at_load.value;
 
 	for (const ConfigVariable *item = first; item != NULL; item = item->next)
@@ -133,6 +153,19 @@ retention_in_files(void)
 			found = item->value;
 	}
 	return found;
+}
+
+static const char *
+find_ignored_retention(bool reads_files)
+{
+	GucSource	in_effect = idem_setting_source(RETENTION);
+	const char *value = retention_in_catalog(in_effect);
+
+	if (value != NULL)
+		return value;
+	if (at_load.source > in_effect && (at_load.source == PGC_S_ARGV || at_load.source >= PGC_S_CLIENT))
+		return at_load.value;
+	return reads_files && in_effect < PGC_S_FILE ? retention_in_files() : NULL;
 }
 
 /*
@@ -146,24 +179,20 @@ retention_in_files(void)
 const char *
 idem_ignored_retention(void)
 {
-	GucSource	in_effect = idem_setting_source(RETENTION);
-	const char *value = retention_in_catalog(in_effect);
-
-	if (value != NULL)
-		return value;
-	if (at_load.source > in_effect && (at_load.source == PGC_S_ARGV || at_load.source >= PGC_S_CLIENT))
-		return at_load.value;
-	return in_effect < PGC_S_FILE ? retention_in_files() : NULL;
+	return find_ignored_retention(true);
 }
 
 /*
  * _idem_ignored_retention() → text
+ *
+ * The same for idem_health(), which monitors poll.  It does not look for a line
+ * that has been added since the last reload.
  */
 PG_FUNCTION_INFO_V1(idem_show_ignored_retention);
 Datum
 idem_show_ignored_retention(PG_FUNCTION_ARGS)
 {
-	const char *value = idem_ignored_retention();
+	const char *value = find_ignored_retention(files_may_have_named_retention());
 
 	if (value == NULL)
 		PG_RETURN_NULL();
