@@ -135,6 +135,27 @@ def test_an_effect_that_will_be_repeated_needs_no_decision(operator, monitor):
     assert decisions() == [["2"], ["2"]]
 
 
+@pytest.mark.parametrize("stopped_for", ["11 min", "3 days"])
+def test_failed_messages_are_stuck_once_their_relay_has_stopped(operator, monitor, stopped_for):
+    def headline(role):
+        return re.search("<h1>(.*?)</h1>", role.get("/").body.decode())[1]
+
+    sql("SELECT idem_reset(), idem_register('shop', owner => 'consumers')")
+    # One incoming message has sent all three, so idem_attention has at most one entry for them.
+    sql("""DO $$ BEGIN
+               PERFORM idem_claim('order-1', 'shop');
+               PERFORM idem_send_text('to-' || n, 'x') FROM generate_series(1, 3) n;
+               PERFORM idem_complete();
+           END $$""")
+    sql("SELECT idem_unsent_fail(id, 'connection refused') FROM idem_outbox")
+    sql("UPDATE idem_outbox SET due_at = now() - interval '9 min', held = NULL")
+    assert headline(monitor) == "3 outgoing messages are being retried"
+
+    sql("UPDATE idem_outbox SET due_at = now() - %s::interval", stopped_for)
+    assert headline(monitor) == headline(operator) == "3 outgoing messages are stuck"
+    assert "being retried" not in monitor.get("/").text.partition("Backlog")[0]
+
+
 def test_an_effect_is_stuck_only_if_no_repetition_is_coming(operator, monitor):
     def headlines():
         return {re.search("<h1>(.*?)</h1>", role.get("/").body.decode())[1]

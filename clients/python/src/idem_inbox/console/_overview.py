@@ -31,6 +31,8 @@ FAILURES_BY_AGE = f"""
 # Those that have failed, and those that nobody has even tried to publish for a long time.
 OUTGOING = f"""
     SELECT coalesce(sum(messages), 0)::bigint AS failed, coalesce(sum(parked), 0)::bigint AS parked,
+           coalesce(sum(due) FILTER (WHERE consumer = ANY (%(unserved)s::text[])), 0)::bigint
+               AS overdue,
            (SELECT count(*) FROM idem_attention WHERE {IS_NEVER_TRIED}) AS untried
     FROM idem_causes WHERE entry = 'unsent'"""
 
@@ -62,15 +64,23 @@ def _set_apart(backlog: list[Row], effects: list[UnknownEffect]) -> None:
         row.unsent = max(row.unsent - messages[row.consumer], 0)
 
 
-def _count_outgoing(database: Database, effects: list[UnknownEffect]) -> tuple[int, int]:
+def _unserved_senders(database: Database, backlog: list[Row]) -> list[str]:
+    """Those for which a relay should long have acted, or all if the inbox is too old to tell."""
+    overdue = database.now - _repeating.OVERDUE_AFTER
+    return [row.consumer for row in backlog if not hasattr(row, "unsent_due_at")
+            or row.unsent_due_at and row.unsent_due_at < overdue]
+
+
+def _count_outgoing(database: Database, effects: list[UnknownEffect],
+                    backlog: list[Row]) -> tuple[int, int]:
     """Returns how many outgoing messages are stuck, and how many are only being retried."""
-    outgoing = database.row(OUTGOING, **_unknown.other_entries(effects))
+    outgoing = database.row(OUTGOING, unserved=_unserved_senders(database, backlog),
+                            **_unknown.other_entries(effects))
     if database.reads_contents:
         retried = _repeating.count_outgoing(database, effects)
     else:
         # This role cannot tell a running repetition from any other message that has a try ahead.
-        retried = max(outgoing.failed - outgoing.parked - len(effects)
-                      - _repeating.count_overdue(database), 0)
+        retried = max(outgoing.failed - outgoing.parked - len(effects) - outgoing.overdue, 0)
     stuck = outgoing.failed + outgoing.untried - retried - len(_unknown.failed_messages(effects))
     return max(stuck, 0), retried
 
@@ -85,8 +95,8 @@ def show() -> str:
         effects = _unknown.find(database, None)
         others = _unknown.other_entries(effects)
         failures = database.rows(FAILURES_BY_AGE, limits=AGE_LIMITS, **others)
-        outgoing, outgoing_retried = _count_outgoing(database, effects)
         backlog = database.rows(BACKLOG, **others)
+        outgoing, outgoing_retried = _count_outgoing(database, effects, backlog)
         # An inbox of version 1.4 lacks the view.
         failing = database.rows(FAILING) if "idem_failing_consumers" in database.grants else []
     _set_apart(backlog, effects)

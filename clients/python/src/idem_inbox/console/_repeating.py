@@ -15,10 +15,6 @@ OUTGOING = f"""
       AND strpos(error, {RECORD_ID} || '{MAY_REPEAT}') > 0
       AND (id IN (SELECT unnest(%(unknown)s::uuid[]))) IS NOT TRUE"""
 
-OVERDUE = """
-    SELECT count(*) FROM idem_attention
-    WHERE attempt IS NOT NULL AND state = 'retrying' AND due_at < %(overdue)s"""
-
 # The entry "unsent" of a message has the error of its effect, which names the attempt's record.
 NAMED_IN_ERROR = """
     SELECT count(*) FROM idem_attention
@@ -33,10 +29,6 @@ def count_outgoing(database: Database, unknown: list[UnknownEffect],
         f"{OUTGOING} AND {OF_MESSAGE}" if message else OUTGOING, **message or {},
         overdue=database.now - OVERDUE_AFTER,
         unknown=[row.id for row in failed_messages(unknown)]).count)
-
-
-def count_overdue(database: Database) -> int:
-    return int(database.row(OVERDUE, overdue=database.now - OVERDUE_AFTER).count)
 
 
 def is_named_in(database: Database, consumer: str, error: str | None) -> bool:
