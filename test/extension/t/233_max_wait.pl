@@ -137,7 +137,7 @@ foreach my $database (qw(portable postgres))
 	$node->safe_psql($database, $helpers);
 	is( $node->safe_psql($database,
 			q{SELECT proname FROM pg_proc WHERE proname ~ '^idem_' AND 'max_wait' = ANY (proargnames) ORDER BY 1}),
-		join("\n", sort keys %calls), "$database: every function with max_wait has a call");
+		join("\n", sort keys %calls), "$database: every function with max_wait has a row in %calls");
 
 	($caller, $other) = map { $node->background_psql($database) } 1, 2;
 	$caller->query_safe("SET statement_timeout = '1 min'");

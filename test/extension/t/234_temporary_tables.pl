@@ -64,7 +64,7 @@ foreach my $database (@IdemConsumerCalls::databases)
 	my @commits = map { IdemConsumerCalls::parse_row(@$_, commits => 1) } @transactions;
 
 	delete @is_subject{ map { $_->{function} } @consumer_calls, @owner_calls };
-	is(join(' ', sort keys %is_subject), '', "$database: every function that can run as the owner is called");
+	is(join(' ', sort keys %is_subject), '', "$database: every function that can run as the owner has a row in \@inbox_calls or IdemConsumerCalls.pm");
 
 	my @trials = ((map { [ $_, 'SET ROLE app' ] } @commits, @consumer_calls), map { [ $_, 'RESET ROLE' ] } @owner_calls);
 	my @statements = map { IdemConsumerCalls::script(@$_, $_->[0]{commits} ? () : 'SET CONSTRAINTS ALL IMMEDIATE;') } @trials;

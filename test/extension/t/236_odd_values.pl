@@ -290,7 +290,7 @@ sub all_trials
 		  @{ $signature->{parameters} };
 		push @trials, @its_trials;
 	}
-	is("@missing", '', "$database: every function has a plain call, and every array a plain value");
+	is("@missing", '', "$database: every function has a plain call in \@rows or IdemConsumerCalls.pm, and every array a plain value");
 	return @trials;
 }
 
