@@ -194,6 +194,28 @@ public sealed class HttpWorkTests(PortableEdition edition) : EditionTests(editio
         Assert.Equal("note 200 ab town 0 0", await Baskets.ShowAsync(Server, id));
     }
 
+    // The two updates leave the column as it was loaded, so only the statement shows that the entity is stale.
+    [Theory]
+    [InlineData(false)]
+    [InlineData(true)]
+    public async Task An_increment_does_not_undo_a_concurrent_decrement(bool inComplexType)
+    {
+        var id = await Baskets.CreateAsync(Server);
+        await StartAsync(async (Baskets context) =>
+        {
+            var rows = context.Set<Basket>().Where(row => row.Id == id);
+            var basket = await rows.SingleAsync();
+            await Server.AskAsync($"""UPDATE "Basket" SET "{(inComplexType ? "Box_Size" : "Total")}" = -2 WHERE "Id" = {id}""");
+            await (inComplexType
+                ? rows.ExecuteUpdateAsync(set => set.SetProperty(row => row.Box.Size, row => row.Box.Size + 2))
+                : rows.ExecuteUpdateAsync(set => set.SetProperty(row => row.Total, row => row.Total + 2)));
+            basket.Note = "saved";
+            return inComplexType ? basket.Box.Size += 2 : basket.Total += 2;
+        });
+        Assert.Equal(200, await PostAsync());
+        Assert.Equal("saved 0 ab town 0 0", await Baskets.ShowAsync(Server, id));
+    }
+
     [Fact]
     public async Task A_row_that_another_transaction_updated_meanwhile_is_saved()
     {
