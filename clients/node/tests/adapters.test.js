@@ -122,6 +122,8 @@ test('an adapter that could not commit is refused', async () => {
   await kysely.transaction().execute(async (tx) => assert.throws(() => fromKysely(tx, pool), UsageError));
   await newPrisma(pool).$transaction(
     async (tx) => assert.throws(() => fromPrisma(tx), UsageError), { maxWait: 60_000 });
+  const prisma8 = { orm: {}, transaction() {} };
+  assert.throws(() => fromPrisma(prisma8), { name: 'UsageError', message: /needs Prisma 7/ });
 });
 
 /** Starts a PgBouncer whose way to the server can be cut. Returns its address and the switch. */
