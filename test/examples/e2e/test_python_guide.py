@@ -2,13 +2,14 @@
 import asyncio
 import itertools
 import types
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pytest
 from guides import invoices, migrate, on_both_editions
 from manual import example
 from network import Network
-from psycopg import AsyncConnection
+from psycopg import AsyncConnection, Error
+from waiting import TIMEOUT
 
 page = types.ModuleType("page")
 exec(example("docs/sql/python.md", "async"), vars(page))
@@ -90,3 +91,85 @@ def test_a_second_task_on_the_connection_is_refused(database, connect):
 
     first, second = asyncio.run(deliver_two())
     assert (first, type(second), invoices(database)) == (True, RuntimeError, ["a"])
+
+
+def run(coroutine):
+    return asyncio.run(asyncio.wait_for(coroutine, TIMEOUT))
+
+
+@on_both_editions
+def test_a_failure_keeps_the_connection_if_no_new_task_is_running(database, connect):
+    async def fail(tx):
+        await asyncio.gather(tx.execute("SELECT 1 / 0"))
+
+    async def fail_and_deliver():
+        bystander = asyncio.create_task(asyncio.Event().wait())
+        async with await connect() as db:
+            with pytest.raises(Error, match="division by zero"):
+                await page.once_async(db, "a", "billing", fail)
+            await deliver(db, "a")
+        bystander.cancel()
+
+    run(fail_and_deliver())
+    assert invoices(database) == ["a"]
+
+
+@on_both_editions
+@pytest.mark.parametrize("ending", ["error", "timeout", "refused commit"])
+def test_a_step_that_keeps_writing_commits_nothing_after_a_failure(database, connect, ending):
+    """One of its queries is running, or waiting for the connection, when the call fails."""
+    database.execute("""CREATE TABLE customer (id int UNIQUE INITIALLY DEFERRED);
+                        GRANT INSERT ON customer TO PUBLIC""")
+
+    async def keep_writing(tx):
+        with suppress(Error):
+            while True:
+                await tx.execute("INSERT INTO invoice VALUES ('late')")
+
+    async def fail_and_deliver():
+        steps, limit = [], asyncio.timeout(None)
+
+        async def work(tx):
+            steps.append(asyncio.create_task(keep_writing(tx)))
+            await tx.execute("INSERT INTO customer VALUES (1), (1)")
+            await asyncio.sleep(0)
+            if ending == "error":
+                raise KeyError("no such address")
+            if ending == "timeout":
+                limit.reschedule(0)
+                await asyncio.wait(steps)
+
+        db = await connect(autocommit=True)
+        with pytest.raises((KeyError, TimeoutError, Error)):
+            async with limit:
+                await page.once_async(db, "a", "billing", work)
+        assert db.closed
+        # The new socket gets the old one's number, which the event loop must no longer watch.
+        async with await connect() as db:
+            await deliver(db, "a")
+        await steps[0]
+
+    run(fail_and_deliver())
+    assert invoices(database) == ["a"]
+
+
+@on_both_editions
+@pytest.mark.parametrize("autocommit", [False, True])
+def test_a_commit_that_the_server_answers_with_rollback_is_a_failure(database, connect, autocommit):
+    async def fail_and_deliver():
+        steps = []
+
+        async def work(tx):
+            await tx.execute("INSERT INTO invoice VALUES ('a')")
+            # It first runs during idem_complete(), and so gets the connection before COMMIT does.
+            steps.append(asyncio.create_task(tx.execute("SELECT 1 / 0")))
+
+        async with await connect(autocommit=autocommit) as db:
+            with pytest.raises(RuntimeError, match="rolled back"):
+                await page.once_async(db, "a", "billing", work)
+            with pytest.raises(Error, match="division by zero"):
+                await steps[0]
+            await deliver(db, "a")
+
+    run(fail_and_deliver())
+    assert invoices(database) == ["a"]
