@@ -11,6 +11,7 @@ on_both_editions = pytest.mark.parametrize("edition", sorted({"portable", EDITIO
 
 OLDER_GO_NAMES = {
     "pgx.BeginFunc(ctx, pool, ": "pool.BeginFunc(ctx, ",
+    "pgx.BeginFunc(ctx, tx, ": "tx.BeginFunc(ctx, ",
     "context.AfterFunc": "afterFunc",
     "context.WithoutCancel": "withoutCancel",
 }

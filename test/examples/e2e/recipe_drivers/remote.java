@@ -1,4 +1,5 @@
 import java.util.Scanner;
+import java.util.concurrent.CompletableFuture;
 import java.util.function.Predicate;
 
 /** The loop of a driver in Java, whose main class is Driver. README.md has its commands. */
@@ -21,10 +22,14 @@ record Remote(Commands commands, Predicate<Exception> isLostClaim) {
                 return;
             }
             try {
-                commands.run(verb, argument, () -> {
-                    System.out.println("inside");
-                    serve();
-                });
+                if (verb.equals("late")) {
+                    CompletableFuture.runAsync(() -> runLast(new String[] {"sql", argument})).get();
+                } else {
+                    commands.run(verb, argument, () -> {
+                        System.out.println("inside");
+                        serve();
+                    });
+                }
                 System.out.println("ok");
             } catch (Exception error) {
                 error.printStackTrace();

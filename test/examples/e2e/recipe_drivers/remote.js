@@ -7,7 +7,14 @@ const answer = console.log;
 console.log = console.error; // a library's notices are no answers
 
 // Each command gets its argument, the current block's handle, and a function for a new block.
-module.exports = function serve(commands, LostClaim) {
+module.exports = function serve(own, LostClaim) {
+  let kept;
+  const commands = {
+    ...own,
+    keep: async (_, handle) => { kept = handle; },
+    late: async (text) => own.sql(text, kept),
+  };
+
   async function run(handle) {
     for (let line = await lines.next(); !line.done; line = await lines.next()) {
       const [, last, verb, argument] = /^(last )?(\S+) ?(.*)/.exec(line.value);

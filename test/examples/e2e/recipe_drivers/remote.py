@@ -1,10 +1,19 @@
 """The loop of a driver in Python. README.md has its commands."""
 import sys
 import traceback
+from concurrent.futures import ThreadPoolExecutor
 
 
 def serve(commands, lost_claim=(), cancel=None):
     """Each command gets its argument, its block's handle, and a function for a new block."""
+    kept = []
+
+    def late(text, *_):
+        with ThreadPoolExecutor() as threads:
+            threads.submit(commands["sql"], text, kept.pop(), None).result()
+
+    commands = {"keep": lambda _, handle, __: kept.append(handle), "late": late} | commands
+
     def run(handle):
         for line in sys.stdin:
             verb, _, argument = line.rstrip("\n").partition(" ")

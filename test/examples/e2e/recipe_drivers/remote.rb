@@ -1,8 +1,13 @@
 # The loop of a driver in Ruby. README.md has its commands.
 class Remote
-  # Each command gets its argument, and a proc for a new block.
+  # Each command gets its argument, and a proc for a new block. yield_connection
+  # gives an idle connection back to the pool, so that another thread can have it.
   def initialize(commands, lost_claim, cancel = nil)
-    @commands = commands
+    late = proc do |text|
+      commands[:yield_connection]&.call
+      Thread.new { commands.fetch(:sql).call(text) }.join
+    end
+    @commands = commands.merge(keep: proc {}, late:)
     @lost_claim = lost_claim
     @cancel = cancel
     $stdout.sync = true
@@ -31,7 +36,7 @@ class Remote
     warn "returned #{command.call(argument, proc { block })}"
     'ok'
   rescue StandardError => error
-    warn error.full_message
+    warn error.full_message(highlight: false).gsub(/^\tfrom .*\n/, '')
     error.is_a?(@lost_claim) ? 'lost' : 'error'
   end
 
