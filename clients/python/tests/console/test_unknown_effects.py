@@ -153,7 +153,7 @@ def test_failed_messages_are_stuck_once_their_relay_has_stopped(operator, monito
 
     sql("UPDATE idem_outbox SET due_at = now() - %s::interval", stopped_for)
     assert headline(monitor) == headline(operator) == "3 outgoing messages are stuck"
-    assert "being retried" not in monitor.get("/").text.partition("Backlog")[0]
+    assert not re.search("(is|are) being retried", monitor.get("/").text)
 
 
 def test_an_effect_is_stuck_only_if_no_repetition_is_coming(operator, monitor):
