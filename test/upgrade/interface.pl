@@ -1,0 +1,87 @@
+# In each edition, this build has the public functions, views, columns, settings and grants of
+# the last release, which is in $RELEASE_DIR.  Run by test/upgrade/data.
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../support";
+use IdemPortable;
+use IdemTest;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+# Patterns for the lines that the version in progress adds on purpose.  Nothing may go.
+my @additions = ();
+
+my @kinds = qw(application consumer operator monitor backup replication test);
+my $node = IdemTest::new_node('main', preload => 1, extension => 0,
+	conf => [ slurp_file("$ENV{RELEASE_DIR}/load.conf"), 'search_path = inbox', 'idem_inbox.worker = off', 'log_statement = none' ]);
+
+my $facts = q{
+	WITH routine AS (
+		SELECT * FROM pg_proc WHERE pronamespace = 'inbox'::regnamespace AND proname !~ '^_'
+	), relation AS (
+		SELECT * FROM pg_class WHERE relnamespace = 'inbox'::regnamespace AND relname !~ '^_' AND relkind <> 'i'
+	), attribute AS (
+		SELECT relname, a.* FROM relation r JOIN pg_attribute a ON attrelid = r.oid AND attnum > 0 AND NOT attisdropped
+	), acl(object, items) AS (
+		SELECT oid::regprocedure::text, coalesce(proacl, acldefault('f', proowner)) FROM routine
+		UNION ALL SELECT relname, relacl FROM relation
+		UNION ALL SELECT relname || '.' || attname, attacl FROM attribute
+		UNION ALL SELECT nspname, nspacl FROM pg_namespace WHERE nspname ~ 'inbox'
+	)
+	SELECT concat_ws(' ', 'function', proname, pg_get_function_arguments(oid), pg_get_function_result(oid),
+					 prokind, provolatile, proisstrict, proparallel, prosecdef) FROM routine
+	UNION ALL
+	SELECT concat_ws(' ', 'relation', relname, relkind) FROM relation
+	UNION ALL
+	SELECT concat_ws(' ', 'column', relname, attnum, attname, format_type(atttypid, atttypmod)) FROM attribute
+	UNION ALL
+	SELECT concat_ws(' ', 'label', enumtypid::regtype, enumsortorder, enumlabel) FROM pg_enum
+	UNION ALL
+	SELECT concat_ws(' ', 'setting', name, vartype, unit, boot_val, min_val, max_val, enumvals, context)
+	FROM pg_settings WHERE starts_with(name, 'idem_inbox.')
+	UNION ALL
+	SELECT concat_ws(' ', 'grant', privilege_type, 'on', object, 'to', grantee::regrole, is_grantable) FROM acl, aclexplode(items)};
+
+# describe DATABASE, SCRIPT: the facts of a new inbox, with a role of each kind.
+sub describe
+{
+	my ($database, $script) = @_;
+
+	$node->safe_psql('postgres', "CREATE DATABASE $database");
+	$node->safe_psql($database, "CREATE SCHEMA inbox; $script");
+	$node->safe_psql($database,
+		(join '', map {"SELECT idem_grant('a_$_', '$_');"} @kinds) . q{SELECT idem_setup('{c}', 'set_up', guards => false)});
+	return { map { $_ => 1 } split /\n/, $node->safe_psql($database, $facts) };
+}
+
+$node->safe_psql('postgres', join '', map {"CREATE ROLE $_;"} 'set_up', map {"a_$_"} @kinds);
+my %released = (
+	extension => describe('released_extension', 'CREATE EXTENSION idem_inbox'),
+	portable => describe('released_portable', slurp_file("$ENV{RELEASE_DIR}/src/portable/idem_inbox.sql")));
+
+$node->append_conf('postgresql.conf', slurp_file($ENV{TEMP_CONFIG}));
+$node->restart;
+my %today = (
+	extension => describe('extension', 'CREATE EXTENSION idem_inbox'),
+	portable => describe('portable', IdemPortable::script()));
+
+foreach my $edition (sort keys %today)
+{
+	my ($before, $now) = ($released{$edition}, $today{$edition});
+	my %sorts = map { /^(\w+)/ => 1 } keys %$before;
+	my @added = grep { !$before->{$_} } sort keys %$now;
+
+	foreach my $pattern (@additions)
+	{
+		@added = grep { $_ !~ $pattern } @added;
+	}
+	is(join(' ', sort keys %sorts), 'column function grant label relation setting', "$edition: the release has facts of each sort");
+	is(join("\n", grep { !$now->{$_} } sort keys %$before), '', "$edition: nothing of the release has changed or gone");
+	is(join("\n", @added), '', "$edition: whatever is new is listed in \@additions");
+}
+
+$node->stop;
+done_testing();
