@@ -243,7 +243,7 @@ else
 }
 
 # The updates since 1.12 lock no table that a claim writes to.
-my $locks_tables = $release_version !~ /^1\.1[2-4]\b/;
+my $locks_tables = $release_version !~ /^1\.1[2-5]\b/;
 
 foreach my $case ([ 'opened', 'COMMIT', 'duplicate|duplicate' ], [ 'sealed', 'ROLLBACK', 'claimed|needs_reconciliation' ])
 {

@@ -116,7 +116,7 @@ sub stop_loop
 }
 
 await_progress();
-foreach my $version (qw(1.13 1.14 1.15))
+foreach my $version (qw(1.13 1.14 1.15 1.16))
 {
 	is(($node->psql('postgres', qq{SET lock_timeout = '3s'; ALTER EXTENSION idem_inbox UPDATE TO '$version'}, timeout => 180))[2],
 		'', "the update to $version succeeds");
