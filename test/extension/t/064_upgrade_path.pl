@@ -69,7 +69,8 @@ foreach my $release (@releases)
 	my $update = 'ALTER EXTENSION idem_inbox UPDATE';
 	my $updated = database_after($create, $update);
 
-	is(differences($updated), '', "update from $release");
+	is(differences($updated), '', "update from $release")
+	  or diag 'A new or changed object needs a directive in update/X.Y/; see update/assemble.awk.';
 	is($node->safe_psql($updated, q{SELECT detail FROM idem_health() WHERE status <> 'ok' AND "check" <> 'maintenance'}),
 		'', 'idem_health() has no finding');
 
