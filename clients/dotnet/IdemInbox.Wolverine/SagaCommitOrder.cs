@@ -5,6 +5,7 @@ using JasperFx.CodeGeneration.Model;
 using Wolverine;
 using Wolverine.Configuration;
 using Wolverine.Persistence.Sagas;
+using Wolverine.Runtime;
 using Wolverine.Runtime.Handlers;
 
 namespace IdemInbox;
@@ -14,8 +15,19 @@ namespace IdemInbox;
 // The context's commit can then fail after the saga's, so PrepareAsync() tries first what can be tried. The order is:
 //
 //     the step, every After(), every other AfterCommit(), PrepareAsync(), the saga's COMMIT, the context's COMMIT
+//
+// The exception is an ordinary handler under Wolverine's EF Core middleware, which commits the context after every After().
+// A saga that such a handler returns commits last, and the handler's messages commit with the context.
 internal sealed class SagaCommitOrder(Type middleware) : IHandlerPolicy
 {
+    private readonly List<(Type Message, Type Saga, Type Id)> starts = [];
+
+    // The tables of Wolverine's storage into which the current message may have inserted a saga.
+    public static IEnumerable<(string Schema, string Name)> TablesOfNewSagas(MessageContext? messages) => messages == null ? []
+        : messages.Runtime.Options.Policies.OfType<SagaCommitOrder>().SelectMany(policy => policy.starts)
+            .Where(start => start.Message.IsInstanceOfType(messages.Envelope?.Message))
+            .Select(start => WolverineInternals.SagaTableIn(messages.Storage, start.Saga, start.Id)).OfType<(string, string)>();
+
     public void Apply(IReadOnlyList<HandlerChain> chains, GenerationRules rules, IServiceContainer container)
     {
         foreach (var chain in chains)
@@ -26,9 +38,10 @@ internal sealed class SagaCommitOrder(Type middleware) : IHandlerPolicy
             if (commit == null || sagas.Count == 0)
                 continue;
 
+            starts.AddRange(sagas.Where(saga => MayStart(chain, saga)).Select(saga => (chain.MessageType, saga, IdOf(saga, container))));
             // For an ordinary handler that returns a saga, Wolverine would open the storage outside all middleware.
             if (chain is not SagaChain)
-                chain.Middleware.AddRange(sagas.Select(saga => OpenStorage(saga, container)));
+                chain.Middleware.AddRange([new NoteOutbox(), .. sagas.Select(saga => OpenStorage(saga, container)), new RestoreOutbox()]);
             // Inside the middleware's try block, and around the storage, which is added at the end of the list.
             var position = chain.Middleware.FindLastIndex(frame => frame is Wolverine.Middleware.TryFinallyWrapperFrame) + 1;
             chain.PostCommitPostprocessors.Remove(commit);
@@ -39,13 +52,39 @@ internal sealed class SagaCommitOrder(Type middleware) : IHandlerPolicy
         }
     }
 
-    private static IEnumerable<Type> SagasOf(HandlerChain chain) => chain is SagaChain own ? [own.SagaType] : chain.Handlers
+    private static IEnumerable<Type> SagasOf(HandlerChain chain) => chain is SagaChain own ? [own.SagaType] : ReturnedSagasOf(chain);
+
+    private static IEnumerable<Type> ReturnedSagasOf(HandlerChain chain) => chain.Handlers
         .SelectMany(handler => handler.Creates).Select(result => result.VariableType).Where(typeof(Saga).IsAssignableFrom).Distinct();
 
-    private static Frame OpenStorage(Type saga, IServiceContainer container)
+    // Wolverine starts a saga with Start(), StartOrHandle() and their variants, even if they return none.
+    private static bool MayStart(HandlerChain chain, Type saga) => ReturnedSagasOf(chain).Contains(saga)
+        || chain.Handlers.Any(handler => handler.Method.Name.StartsWith(SagaChain.Start, StringComparison.Ordinal));
+
+    private static Type IdOf(Type saga, IServiceContainer container) =>
+        new LightweightSagaPersistenceFrameProvider().DetermineSagaIdType(saga, container);
+
+    private static Frame OpenStorage(Type saga, IServiceContainer container) =>
+        (Frame)Activator.CreateInstance(typeof(EnrollAndFetchSagaStorageFrame<,>).MakeGenericType(IdOf(saga, container), saga))!;
+
+    // Opening a saga's storage makes it the outbox. If the handler had one, it must keep that, so that HandlerScope
+    // knows who commits the context. This is decided at run time, because [Transactional] is applied after all policies.
+    private sealed class NoteOutbox() : ContextStatement(context => $"var outboxBeforeSaga = {context}.Transaction;");
+
+    private sealed class RestoreOutbox() : ContextStatement(context =>
+        $"if (outboxBeforeSaga is not (null or {typeof(MessageContext).FullName})) {context}.EnlistInOutbox(outboxBeforeSaga);");
+
+    private abstract class ContextStatement(Func<string, string> code) : SyncFrame
     {
-        var id = new LightweightSagaPersistenceFrameProvider().DetermineSagaIdType(saga, container);
-        return (Frame)Activator.CreateInstance(typeof(EnrollAndFetchSagaStorageFrame<,>).MakeGenericType(id, saga))!;
+        private Variable? context;
+
+        public override IEnumerable<Variable> FindVariables(IMethodVariables chain) => [context = chain.FindVariable(typeof(MessageContext))];
+
+        public override void GenerateCode(GeneratedMethod method, ISourceWriter writer)
+        {
+            writer.WriteLine(code(context!.Usage));
+            Next?.GenerateCode(method, writer);
+        }
     }
 
     private sealed class AfterInnerFrames(MethodCall call) : AsyncFrame
