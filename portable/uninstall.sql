@@ -20,6 +20,7 @@ BEGIN
 			HINT = 'Name its schema with SET LOCAL idem.schema, in the same transaction as this file.';
 	END IF;
 	-- Older versions lack some of these, and so does an inbox that a schema tool has damaged.
+	-- prepare-move.sql lists the same relations and types.
 	EXECUTE format('DROP TRIGGER IF EXISTS idem_separate_decisions ON %1$I.idem_resolution;
 		DROP TRIGGER IF EXISTS idem_delete_received ON %1$I.idem_letter;
 		DROP TRIGGER IF EXISTS idem_assign_place ON %1$I.idem_outbox;
