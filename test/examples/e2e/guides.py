@@ -5,11 +5,15 @@ import pytest
 from databases import connect
 from managed import hand_over
 from manual import example
-from settings import EDITION, TOP
+from settings import EDITION, IN_SID, TOP
 
 on_both_editions = pytest.mark.parametrize("edition", sorted({"portable", EDITION}))
 
 OLDER_GO_NAMES = {
+    "github.com/jackc/pgx/v5": "github.com/jackc/pgx/v4",
+    "pgxpool.New(": "pgxpool.Connect(",
+    "default_query_exec_mode=exec": "statement_cache_mode=describe",
+    "pgx.BeginFunc(ctx, conn, ": "conn.BeginFunc(ctx, ",
     "pgx.BeginFunc(ctx, pool, ": "pool.BeginFunc(ctx, ",
     "pgx.BeginFunc(ctx, tx, ": "tx.BeginFunc(ctx, ",
     "context.AfterFunc": "afterFunc",
@@ -18,7 +22,9 @@ OLDER_GO_NAMES = {
 
 
 def for_older_go(source):
-    """Adapts it to Debian's Go 1.19 and pgx v4."""
+    """Adapts it to Debian 12's Go 1.19 and pgx v4. In sid, it stays as it is."""
+    if IN_SID:
+        return source
     for newer, older in OLDER_GO_NAMES.items():
         source = source.replace(newer, older)
     return source

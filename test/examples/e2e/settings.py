@@ -9,6 +9,7 @@ SANDBOX = Path(os.environ["IDEM_SANDBOX"])
 
 EDITION = os.environ.get("EDITION") or "extension"
 MESSAGE_COUNT = int(os.environ.get("MESSAGES") or 1000)
+IN_SID = bool(os.environ.get("IN_SID"))  # the root of SUITE=drivers, which has today's libraries
 HAS_DOTNET = (SANDBOX / "dotnet").exists()
 
 
