@@ -2,7 +2,7 @@
 # one updates it.  The inbox works, its dumps have the same grants, and no lesser role gains anything.
 # With ALL_UPDATES=yes, the update is tested from every release that it can repair.
 #
-# Tags: slow
+# Tags: slow host
 
 use strict;
 use warnings;
@@ -103,7 +103,7 @@ $node->safe_psql('postgres', q{
 
 # The update from 1.4 creates a table and views, and the later ones only views or functions.
 my ($minor) = $last =~ /(\d+)$/;
-foreach my $release ($ENV{ALL_UPDATES} ? map { "1.$_" } 4 .. $minor : ('1.4', '1.14'))
+foreach my $release ($ENV{ALL_UPDATES} ? map { "1.$_" } 4 .. $minor : '1.4')
 {
 	install($release, "$update TO '$last'", $demote, $update);
 	is(as('admin', $owners), 'deploy', "installed as $release: the update gives every object to the demoted owner");
@@ -117,6 +117,11 @@ as('admin', $_) foreach $promote, $update, $demote;
 is(as('admin', $owners), 'deploy', 'such an owner gets every object too');
 is(dumped_privileges(), '', 'and a dump grants nothing');
 works('after a later demotion');
+
+install('1.14', "CREATE ROLE former SUPERUSER; SET ROLE former; $update TO '$last'", $demote, $update);
+is(scalar $node->psql('shop', 'DROP ROLE former'), 0, 'nothing depends any more on the role that made an earlier update');
+is(dumped_privileges(), '', 'nor does a dump name it');
+works('installed as 1.14');
 
 # Users' grants on what earlier updates have left to admin.
 install('1.4', "$update TO '$last'", $demote, q{
@@ -169,7 +174,7 @@ is(as('admin', "$functions_of_app; SELECT tablename FROM pg_tables WHERE tableow
 
 # The remedy for what no update repairs.  The role is dropped afterwards.
 install('1.6', "$update TO '$last'", $update, q{SELECT idem_setup('{orders}', guards => false)}, $demote);
-like(($node->psql('shop', q{SELECT idem_has_due('orders'); TABLE idem_backlog; SELECT idem_unsent_lease('orders')}))[2], qr/permission denied/,
+like(($node->psql('shop', 'TABLE idem_backlog'))[2], qr/permission denied/,
 	"a later demotion locks the owner out of an early update's view");
 $privileges = dumped_privileges();
 hand_over();
