@@ -3,6 +3,12 @@
 
 export PYTHONPATH=$top/clients/python/src${PYTHONPATH:+:$PYTHONPATH}
 
+# What the packages' own tests need from Debian.
+client_test_packages="pgbouncer git=git npm=npm python3-pip python3-setuptools python3-wheel python3-venv
+    python3-pytest python3-psycopg python3-psycopg-pool python3-psycopg2 python3-sqlalchemy
+    python3-greenlet python3-asyncpg python3-django python3-celery python3-pika rabbitmq-server
+    uwsgi-core uwsgi-plugin-python3"
+
 # node_dependencies PATTERN: the package's devDependencies whose names match, as NAME@VERSION.
 node_dependencies()
 {
@@ -22,7 +28,8 @@ install_node_client()
     tar -C "$top/node_modules/idem-inbox" --strip-components=1 -xf "$sandbox"/packages/*.tgz
 }
 
-# Current Python libraries, in $cache/python-client.  Needs cache.sh.
+# Recent Python libraries, in $cache/python-client.  Needs cache.sh.  The versions are
+# fixed, because legs of the default run use them.
 install_python_latest()
 {
     conda_install python-client python=3.12 psycopg=3.3 psycopg-c psycopg-pool sqlalchemy=2.1 \

@@ -16,7 +16,7 @@ commands=()
 # A command in front of pytest's.
 pytest_prefix=()
 
-# run_pytest DIRECTORY ARGUMENT...: adds the results to the counts.
+# run_pytest DIRECTORY ARGUMENT...: adds the results to the counts.  SUITE_PYTHON replaces Debian's Python.
 run_pytest()
 {
     local status=0 selection=${TESTS:-} words
@@ -29,7 +29,7 @@ run_pytest()
 
     COMMANDS=$(printf '%s\n' "${commands[@]}") PYTHONPATH=$top/test/support:$1:${PYTHONPATH:-} \
         timeout --foreground --kill-after=60 "${suite_seconds:-0}" "${pytest_prefix[@]}" \
-        /usr/bin/python3 -P -m pytest -p suite_plugin -p no:cacheprovider \
+        "${SUITE_PYTHON:-/usr/bin/python3}" -P -m pytest -p suite_plugin -p no:cacheprovider \
         -q -rN --tb=short --strict-markers -o console_output_style=classic --rootdir "$1" \
         -k "$selection" "${@:2}" |
         tee "$IDEM_SANDBOX/suite.out" || status=$?

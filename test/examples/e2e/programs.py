@@ -1,10 +1,11 @@
 """The command lines of the examples. Each consumer takes its name as the next argument."""
 import os
+import sys
 
 import pytest
 from settings import EXAMPLES, HAS_DOTNET, SANDBOX
 
-PYTHON = "/usr/bin/python3"
+PYTHON = sys.executable
 JAVA = ["java", "-Xshare:auto", "-XX:TieredStopAtLevel=1"]
 
 needs_dotnet = pytest.mark.skipif(

@@ -1,6 +1,7 @@
 """The story that examples/dotnet tells, and the .NET packages' own tests."""
 import json
 import os
+import shlex
 import subprocess
 from contextlib import closing
 
@@ -25,7 +26,8 @@ def run_xunit(server, directory, capsys):
         subprocess.run(
             [*dotnet("Tests"), "-reporter", "silent", "-noColor", "-methodDisplay", "method",
              "-methodDisplayOptions", "replaceUnderscoreWithSpace", "-result-ctrf", results,
-             *options], env=dict(os.environ, PGHOST="127.0.0.1", **variables), check=False)
+             *shlex.split(os.environ.get("XUNIT_OPTIONS", "")), *options],
+            env=dict(os.environ, PGHOST="127.0.0.1", **variables), check=False)
         tests = json.loads(results.read_text())["results"]["tests"]
         passed = [test for test in tests if test["status"] == "passed"]
         with capsys.disabled():
