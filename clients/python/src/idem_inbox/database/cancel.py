@@ -5,7 +5,8 @@ import socket
 import sys
 import threading
 import weakref
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from functools import cache, partial
 from typing import Any
 
@@ -24,6 +25,20 @@ def _libpq_of(module: str) -> ctypes.CDLL:
     libpq.PQgetCancel.restype = ctypes.c_void_p
     libpq.PQcancel.argtypes = [ctypes.c_void_p, ctypes.c_char_p, ctypes.c_int]
     return libpq
+
+
+@contextmanager
+def shutting_down(connection: Any) -> Iterator[None]:
+    """Shuts the socket down at its end. Unlike closing, that is safe while the socket is in use.
+
+    Its user may close it meanwhile, so the descriptor is duplicated beforehand.
+    """
+    with suppress(OSError), ExitStack() as afterwards:
+        with suppress(Exception):  # it is closed
+            duplicate = socket.socket(fileno=socket.dup(connection.fileno()))
+            afterwards.enter_context(duplicate)
+            afterwards.callback(duplicate.shutdown, socket.SHUT_RDWR)
+        yield
 
 
 class Canceller:
@@ -64,16 +79,8 @@ class Canceller:
         await runtime.unblocked(partial(self._cancel_and_disconnect, connection))
 
     def _cancel_and_disconnect(self, connection: Any) -> None:
-        """Cancels first, because a pooler forwards that only for a connected client.
-
-        Unlike closing the connection, shutting its socket down is safe while a thread uses it.
-        That thread may close it once it is cancelled, so the descriptor is duplicated beforehand.
-        """
-        with suppress(OSError, RuntimeError), ExitStack() as afterwards:  # closed, or exiting
-            with suppress(Exception):
-                duplicate = socket.socket(fileno=socket.dup(connection.fileno()))
-                afterwards.enter_context(duplicate)
-                afterwards.callback(duplicate.shutdown, socket.SHUT_RDWR)
+        """Cancels first, because a pooler forwards that only for a connected client."""
+        with suppress(RuntimeError), shutting_down(connection):  # the process may be exiting
             self.cancel(connection)
 
     def _send(self, connection: Any) -> None:

@@ -9,9 +9,10 @@ from typing import Any
 from psycopg import AsyncConnection, Connection, OperationalError
 from psycopg.conninfo import conninfo_to_dict
 
+from ..messages.log import log_late_query
 from ..runtime.interface import Runtime
 from ..runtime.tasks import start_task
-from .connection import IDLE
+from .connection import IDLE, close_for_pool, disconnect
 
 # A connection, whether it has just been opened, and what gives it back after success or an error.
 Borrowed = tuple[Any, bool, Callable[[BaseException | None], Awaitable[object]]]
@@ -54,17 +55,18 @@ class OwnPool:
         self._is_closed = True
         self._close_idle()
 
-    async def _put_back(self, connection: Any, _error: BaseException | None) -> None:
+    async def _put_back(self, connection: Any, error: BaseException | None) -> None:
         if connection.pgconn.transaction_status == IDLE and not self._is_closed:
             self._idle.append(connection)
-        else:
-            connection.pgconn.finish()
+            return
+        if error is None and not (self._is_closed or connection.closed):
+            log_late_query()  # by a thread, right after the COMMIT
+        disconnect(connection)
 
     def _close_idle(self) -> None:
         with suppress(IndexError):
             while True:
-                connection = self._idle.pop()  # psycopg warns if it is deleted while open
-                connection.pgconn.finish()
+                disconnect(self._idle.pop())  # psycopg warns if it is deleted while open
 
 
 class ApplicationPool:
@@ -108,7 +110,7 @@ class ApplicationPool:
         with suppress(OperationalError):  # others have taken the rest
             for _ in range(pool.get_stats()["pool_available"]):
                 connection = await result(pool.getconn(timeout=0.1))
-                connection.pgconn.finish()
+                await close_for_pool(connection, self._runtime)
                 await result(pool.putconn(connection))
 
     def close(self) -> None:

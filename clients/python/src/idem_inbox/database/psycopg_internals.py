@@ -1,4 +1,4 @@
-"""All that the package uses of psycopg 3 beyond its public interface.
+"""What the runner uses of psycopg 3 beyond its public interface.
 
 That is a transaction block that sends BEGIN with its first statement, to save a round trip.
 psycopg's own pipeline waits for BEGIN's answer, so this uses libpq's. If a release lacks one of
@@ -11,9 +11,10 @@ from typing import Any
 from psycopg import AsyncConnection, Connection, Pipeline, ProgrammingError
 from psycopg.pq import ExecStatus, Format
 
+from ..messages.errors import COMMIT_ROLLED_BACK, TransactionAborted
 from ..runtime.interface import Runtime
-from .connection import IDLE
-from .interface import Rows
+from .connection import IDLE, is_in_use
+from .interface import Rows, T
 
 try:
     from psycopg.errors import error_from_result
@@ -36,6 +37,12 @@ def _for_libpq(sql: str, kinds: tuple[type, ...]) -> tuple[str, tuple[int, ...],
             [Format.BINARY if each == BYTEA else Format.TEXT for each in types])
 
 
+def is_unused(connection: Any) -> bool:
+    """Whether it has no statement, transaction or transaction block that is still open."""
+    blocks = getattr(connection, "_num_transactions", 0)
+    return not (blocks or is_in_use(connection) or connection.pgconn.transaction_status != IDLE)
+
+
 class PipelinedTransaction:
     def __init__(self, connection: Any, sql: str, values: Sequence[str | bytes | None]) -> None:
         self._connection = connection
@@ -52,27 +59,35 @@ class PipelinedTransaction:
         return bool(IS_SUPPORTED and type(connection) in (Connection, AsyncConnection)
                     and (self._name or connection.prepare_threshold is None)
                     and getattr(connection, "_num_transactions", None) == 0
-                    and hasattr(connection, "lock")
-                    and connection.pgconn.transaction_status == IDLE)
+                    and hasattr(connection, "lock") and not connection.lock.locked())
 
-    def begin(self) -> Any:
-        """Returns the statement's rows. On asyncio, await this and rollback()."""
-        return self._connection.wait(self._begin())
+    async def begin(self, runtime: Runtime) -> Rows | None:
+        """Returns the statement's rows, or None if a transaction is open already."""
+        return await self._run(runtime, self._begin())
 
     async def commit(self, runtime: Runtime) -> None:
+        await self._run(runtime, self._commit())
+
+    async def roll_back(self, runtime: Runtime) -> None:
+        connection = self._connection
+        connection._num_transactions = 0
+        # After a failed COMMIT, waiting for the lock would let a leftover task write first.
+        if connection.pgconn.transaction_status != IDLE:
+            await runtime.result(connection.rollback())
+
+    async def _run(self, runtime: Runtime, steps: Generator[Any, Any, T]) -> T:
         connection = self._connection
         await runtime.result(connection.lock.acquire())  # as psycopg does for any statement
         try:
-            await runtime.result(connection.wait(self._commit()))
+            result: T = await runtime.result(connection.wait(steps))
+            return result
         finally:
             connection.lock.release()
 
-    def rollback(self) -> Any:
-        self._connection._num_transactions = 0
-        return self._connection.rollback()
-
-    def _begin(self) -> Generator[Any, Any, Rows]:
+    def _begin(self) -> Generator[Any, Any, Rows | None]:
         pgconn = self._connection.pgconn
+        if pgconn.transaction_status != IDLE:
+            return None
         self._connection._num_transactions = 1  # so psycopg refuses a handler's commit()
         try:
             pgconn.enter_pipeline_mode()
@@ -99,6 +114,8 @@ class PipelinedTransaction:
         result, _ = yield from self._results(2)
         if result.status != ExecStatus.COMMAND_OK:
             raise self._error(result)
+        if result.command_status == b"ROLLBACK":
+            raise TransactionAborted(COMMIT_ROLLED_BACK)
 
     def _results(self, count: int) -> Generator[Any, Any, list[Any]]:
         """libpq follows each statement's result with a None, which counts too.

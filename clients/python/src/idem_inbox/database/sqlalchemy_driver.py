@@ -11,7 +11,7 @@ from sqlalchemy.pool import AssertionPool, QueuePool, SingletonThreadPool, Stati
 from ..messages.errors import UsageError
 from ..runtime.interface import Runtime
 from .asyncpg_internals import AsyncpgCanceller
-from .connection import lending_pool
+from .connection import close_for_pool, lending_pool
 from .driver import Disconnector, Driver, Loan
 from .interface import Rows, T
 from .sqlalchemy_adapter import AsyncSessionAdapter, SessionAdapter
@@ -64,6 +64,8 @@ class SessionLoan(Loan):
         connection.info[LOAN] = self
 
     async def discard(self) -> None:
+        if hasattr(self.connection, "pgconn"):  # another step of the handler may be using it
+            await close_for_pool(self.connection, self._runtime)
         self._close()
         await self._runtime.result(self._wrapper.invalidate())
         await self.give_back_if_closed()

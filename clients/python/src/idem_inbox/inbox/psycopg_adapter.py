@@ -8,9 +8,18 @@ from psycopg import AsyncConnection, AsyncCursor, Connection, Cursor
 from psycopg.pq import TransactionStatus
 from psycopg.rows import tuple_row
 
-from ..database.connection import CommitWatch, EndingQueries, end_transaction
+from ..database.connection import (
+    CommitWatch,
+    EndingQueries,
+    close_for_pool,
+    end_transaction,
+    replaces_connections,
+)
 from ..database.interface import Rows, T
+from ..database.psycopg_commit_internals import CommitCheck
 from ..messages.errors import ROLLED_BACK, UsageError
+from ..runtime.leftover_tasks import LeftoverTasks
+from ..runtime.tasks import TaskRuntime
 
 C = TypeVar("C", Cursor[Any], AsyncCursor[Any])
 
@@ -26,20 +35,24 @@ def _require_idle(connection: Connection[Any] | AsyncConnection[Any]) -> None:
     raise UsageError("the connection is already in a transaction, so the inbox could not commit")
 
 
-async def _commit(connection: Connection[Any], work: Callable[[Any], Awaitable[T]]) -> T:
+async def _commit(connection: Connection[Any], work: Callable[[Any], Awaitable[T]],
+                  check: CommitCheck) -> T:
     with CommitWatch() as watch, connection.transaction(), EndingQueries(connection):
         result = await work(connection)
         watch.connection = connection
+        check.watch(connection)
         return result
     raise RuntimeError(ROLLED_BACK)  # psycopg swallows its Rollback
 
 
-async def _commit_async(connection: AsyncConnection[Any], work: Callable[[Any], Awaitable[T]]) -> T:
+async def _commit_async(connection: AsyncConnection[Any], work: Callable[[Any], Awaitable[T]],
+                        check: CommitCheck) -> T:
     with CommitWatch() as watch:
         async with connection.transaction():
             with EndingQueries(connection):
                 result = await work(connection)
             watch.connection = connection
+            check.watch(connection)
             return result
     raise RuntimeError(ROLLED_BACK)
 
@@ -69,12 +82,13 @@ class PsycopgAdapter:
             with _turns.get(database) or _turns.setdefault(database, threading.RLock()):
                 _require_idle(database)
                 try:
-                    return await _commit(database, work)
+                    with CommitCheck() as check:
+                        return await _commit(database, work, check)
                 except BaseException:
                     end_transaction(database)
                     raise
-        with database.connection() as connection:
-            return await _commit(connection, work)
+        with CommitCheck() as check, database.connection() as connection:
+            return await _commit(connection, work, check)
 
     async def query(self, tx: Connection[Any], sql: str, *values: object) -> Rows:
         cursor = self._cursors.get(tx, sql).execute(sql, values)
@@ -91,12 +105,21 @@ class AsyncPsycopgAdapter:
         if isinstance(database, AsyncConnection):
             _require_idle(database)
             try:
-                return await _commit_async(database, work)
+                with CommitCheck() as check:
+                    return await _commit_async(database, work, check)
             except BaseException:
                 end_transaction(database)
                 raise
-        async with database.connection() as connection:
-            return await _commit_async(connection, work)
+        leftovers = LeftoverTasks()
+        with CommitCheck() as check:
+            async with database.connection() as connection:
+                try:
+                    with leftovers:
+                        return await _commit_async(connection, work, check)
+                except BaseException:
+                    if replaces_connections(database) and leftovers.find():
+                        await close_for_pool(connection, TaskRuntime())
+                    raise
 
     async def query(self, tx: AsyncConnection[Any], sql: str, *values: object) -> Rows:
         cursor = await self._cursors.get(tx, sql).execute(sql, values)

@@ -53,6 +53,13 @@ def log_late(consumer: str, error: Exception) -> None:
 
 
 @cache
+def log_late_query() -> None:
+    log.error("a handler's connection was used after its transaction had ended, so the runner has"
+              " closed it, and that work is rolled back. Wait for every task or thread that a"
+              " handler starts: asyncio.TaskGroup does, but gather() does not if a step fails.")
+
+
+@cache
 def log_unsupported(library: str, consequence: str) -> None:
     """Says, once in a process, that a private member of the library has changed."""
     log.error("%s %s does not work as idem_inbox expects, so %s. Update idem_inbox, or install a"
