@@ -213,6 +213,7 @@ async function perform(request, tx, message) {
     case 'start_relay': return new Relay(library.adapter, request.sender, settings).start();
     case 'transaction': return library.transact((own) => obey('transaction', own, null, { call }));
     case 'sql': return void await library.execute(tx, request.statement);
+    case 'branch': return void obey('branch', tx, message, {});
     case 'send': return send(request, tx, message);
     case 'act': return void await new Inbox(library.adapter, consumer, settings).act({ id }, () => {});
     default: throw new Error(`unknown request ${request.do}`);

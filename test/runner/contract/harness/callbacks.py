@@ -100,6 +100,11 @@ class Callback:
     def act(self, consumer, message_id):
         self._step("act", consumer=consumer, id=message_id)
 
+    def branch(self, script):
+        """Runs a function of a Callback in a new task or thread, on the same transaction."""
+        self._runner.expect_branch(script)
+        self._step("branch")
+
     def _step(self, action, **fields):
         call = self._runner.call(action, key=self.key, **fields)
         call.ended.wait()

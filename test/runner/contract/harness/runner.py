@@ -104,6 +104,10 @@ class Runner:
         self._scripts["transaction"] = script
         return self.call("transaction")
 
+    def expect_branch(self, script):
+        """For Callback.branch(), one at a time."""
+        self._scripts["branch"] = script
+
     def status(self, member="state"):
         return self.call("status").wait()[member]
 

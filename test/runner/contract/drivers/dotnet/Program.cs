@@ -156,6 +156,9 @@ async Task<JsonNode?> PerformAsync(JsonNode request, Scope? scope)
             await using (var command = new NpgsqlCommand((string?)request["statement"], scope!.Connection))
                 await command.ExecuteNonQueryAsync();
             return null;
+        case "branch":
+            _ = ObeyAsync("branch", [], scope);
+            return null;
         case "send":
             return $"{await SendAsync(request, scope!)}";
         default:

@@ -109,6 +109,9 @@ class Driver:
                     await self.obey("transaction", {"call": request["call"]}, own)
             case "sql":
                 await tx.execute(self.statement(request["statement"]))
+            case "branch":
+                branch = self.obey("branch", {}, tx, message)
+                self.tasks[request["call"]] = asyncio.create_task(branch)
             case "send" if "sender" in request:
                 return await self.module.send_async(tx, request["sender"], schema=self.schema,
                                                     **protocol.outgoing_of(request))

@@ -114,6 +114,8 @@ class Driver:
                     self.obey("transaction", {"call": request["call"]}, own)
             case "sql":
                 self.execute(tx, request["statement"])
+            case "branch":
+                threading.Thread(target=self.obey, args=["branch", {}, tx, message]).start()
             case "send" if "sender" in request:
                 return self.module.send(tx, request["sender"], schema=self.schema,
                                         **protocol.outgoing_of(request))
