@@ -4,7 +4,7 @@ That is a transaction block that sends BEGIN with its first statement, to save a
 psycopg's own pipeline waits for BEGIN's answer, so this uses libpq's. If a release lacks one of
 the members that this needs, the driver uses an ordinary block, which is only slower.
 """
-from collections.abc import Generator, Sequence
+from collections.abc import Awaitable, Generator, Sequence
 from functools import lru_cache
 from typing import Any
 
@@ -61,12 +61,12 @@ class PipelinedTransaction:
                     and getattr(connection, "_num_transactions", None) == 0
                     and hasattr(connection, "lock") and not connection.lock.locked())
 
-    async def begin(self, runtime: Runtime) -> Rows | None:
+    def begin(self, runtime: Runtime) -> Awaitable[Rows | None]:
         """Returns the statement's rows, or None if a transaction is open already."""
-        return await self._run(runtime, self._begin())
+        return self._run(runtime, self._begin())
 
-    async def commit(self, runtime: Runtime) -> None:
-        await self._run(runtime, self._commit())
+    def commit(self, runtime: Runtime) -> Awaitable[None]:
+        return self._run(runtime, self._commit())
 
     async def roll_back(self, runtime: Runtime) -> None:
         connection = self._connection
@@ -112,10 +112,11 @@ class PipelinedTransaction:
         self._connection._num_transactions = 0
         self._connection.pgconn.send_query(b"COMMIT")
         result, _ = yield from self._results(2)
-        if result.status != ExecStatus.COMMAND_OK:
-            raise self._error(result)
-        if result.command_status == b"ROLLBACK":
+        if result.command_status == b"COMMIT":
+            return
+        if result.status == ExecStatus.COMMAND_OK:
             raise TransactionAborted(COMMIT_ROLLED_BACK)
+        raise self._error(result)
 
     def _results(self, count: int) -> Generator[Any, Any, list[Any]]:
         """libpq follows each statement's result with a None, which counts too.

@@ -22,7 +22,8 @@ class LeftoverTasks:
     def __enter__(self) -> None:
         self._has_ended, self._outer = False, _enclosing.get()
         # Or a chain of tasks, each of which delivers the next message, would grow without end.
-        _enclosing.set((self, *[each for each in self._outer if not each._has_ended]))
+        still_open = self._outer and tuple(each for each in self._outer if not each._has_ended)
+        _enclosing.set((self, *still_open))
 
     def __exit__(self, *_: object) -> None:
         _enclosing.set(self._outer)
