@@ -22,7 +22,7 @@ from idem_inbox.database import psycopg_driver
 from idem_inbox.database.psycopg_internals import PipelinedTransaction
 from idem_inbox.messages.log import log_late_query
 from idem_inbox.runtime import leftover_tasks
-from runners import RIGS, SESSION_RIGS, AsyncOwnPool, AsyncPool, AsyncRig, OwnPool, Sessions
+from runners import RIGS, SESSION_RIGS, AsyncOwnPool, AsyncRig, OwnPool, Sessions
 from servers import APP, EXTENSION, SCHEMA
 
 WRITE = "INSERT INTO effect VALUES (%s)"
