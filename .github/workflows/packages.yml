@@ -8,7 +8,7 @@ jobs:
       fail-fast: false
       matrix:
         legs:
-          - lint clients hosts latest console
+          - lint clients hosts few-latest console
           - contract adapters
           - dotnet buses e2e bookstore
           - rabbitmq kafka tls few-bad-days
