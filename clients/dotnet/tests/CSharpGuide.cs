@@ -45,7 +45,9 @@ static class CSharpGuide
 
     static Assembly Compile()
     {
-        string[] sources = [ImplicitUsings, Example("once"), Example("context")];
+        // The page says to delete one of the two declarations.
+        var context = string.Join('\n', Example("context").Split('\n').Where(line => !line.Contains("class LostClaimException", StringComparison.Ordinal)));
+        string[] sources = [ImplicitUsings, Example("once"), context];
         var libraries = ((string)AppContext.GetData("TRUSTED_PLATFORM_ASSEMBLIES")!).Split(Path.PathSeparator)
             .Where(path => Path.GetFileName(path).Split('.')[0] is "System" or "Microsoft" or "Npgsql");
         using var image = new MemoryStream();

@@ -1,4 +1,4 @@
-// The setting that docs/start/frameworks.md gives for Respawn.
+// The setting that docs/sql/csharp.md gives for Respawn.
 using IdemInbox;
 using Npgsql;
 using Respawn;

@@ -1,11 +1,14 @@
 """The database that the guides for Python, Java and Go assume."""
 import os
+import re
 
 import pytest
 from databases import connect
 from managed import hand_over
 from manual import example
 from settings import EDITION, IN_SID, TOP
+
+FRAMEWORKS = "docs/start/frameworks.md"
 
 on_both_editions = pytest.mark.parametrize("edition", sorted({"portable", EDITION}))
 
@@ -38,10 +41,22 @@ def go_environment(*directories):
     return environment
 
 
+def without_imports(block):
+    """For a block in Go or Java that becomes part of a file with imports of its own."""
+    return re.sub(r"(?ms)^(package \w+|import \(.*?^\)|import [\w.]+;)\n", "", block)
+
+
+def form_sql(form):
+    """Returns the manual's migration for that form, with the consumer inventory."""
+    if form == "extension":
+        return example(FRAMEWORKS, "install")
+    file = {"portable": "portable/idem_inbox.sql", "starter": "examples/starter/inbox.sql"}[form]
+    return re.sub(r"(?m)^-- the text of .*", lambda _: (TOP / file).read_text(),
+                  example(FRAMEWORKS, f"install-{form}"))
+
+
 def migration(edition):
-    name = {"extension": "install", "portable": "install-portable"}[edition]
-    return example("docs/start/frameworks.md", name).replace("inventory", "billing").replace(
-        "-- the text of idem_inbox.sql", (TOP / "portable/idem_inbox.sql").read_text())
+    return form_sql(edition).replace("{inventory}", "{billing}")
 
 
 def migrate(create_database, edition):

@@ -1,9 +1,9 @@
 # shellcheck shell=bash disable=SC2154
-# The recipes of frameworks.md for Rails and Django, taken from the page.  Each runs in three ways:
+# The recipes of ruby.md and python.md for test databases, taken from the pages.  Each runs in three ways:
 #
 #     superuser   the extension, as a superuser
 #     portable    the portable edition, as the role app
-#     template    the extension, as the role app, with the page's template
+#     template    the extension, as the role app, with the template of frameworks.md
 
 # start_application FRAMEWORK WAY NAME: enters a copy of the application.
 start_application()
@@ -65,6 +65,8 @@ test_django()
     export DJANGO_SETTINGS_MODULE=settings
     mv inbox.sql shop/migrations
     example django-migration >shop/migrations/0001_inbox.py
+    # The migration down must be empty if a superuser has created the schema.
+    [ "$1" != template ] || sed -i 's/"DROP SCHEMA.*"/migrations.RunSQL.noop/' shop/migrations/0001_inbox.py
     expect "the migration runs" ".*" "${manage[@]}" migrate
     expect "and can be reversed" ".*" "${manage[@]}" migrate shop zero
     expect "and repeated" ".*" "${manage[@]}" migrate

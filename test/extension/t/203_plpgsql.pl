@@ -29,7 +29,7 @@ sub as
 # The form's SQL, and the access for app.
 sub install_form
 {
-	my $grant = example('docs/start/production.md', 'application');
+	my $grant = example('docs/start/frameworks.md', 'grant');
 	my $starter = starter_script();
 	my $portable = IdemPortable::script();
 
@@ -43,7 +43,8 @@ sub install_form
 	}
 	else
 	{
-		as('shop', join "\n", $starter, map { s/billing/inventory/r } $starter =~ /^-- +((?:INSERT|GRANT) .*)$/mg);
+		as('shop', example('docs/start/frameworks.md', 'install-starter') =~ s/^-- the text of .*/$starter/mr
+			  . example('docs/start/frameworks.md', 'grant-starter'));
 	}
 	return;
 }

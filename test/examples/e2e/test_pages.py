@@ -1,0 +1,150 @@
+"""Follows each language's page on all three forms. applications.py builds the pages' blocks."""
+import os
+import re
+import subprocess
+from contextlib import closing
+
+import applications
+import pytest
+from databases import administer, connect
+from guides import FRAMEWORKS, form_sql
+from managed import hand_over
+from manual import example
+from programs import needs_dotnet
+from settings import EDITION, IN_SID, TOP
+from waiting import TIMEOUT, wait_until
+
+PAGES = ["python", "node", "csharp", "go", "java", "rust", "ruby", "plpgsql"]
+HEADINGS = ["The migration", "The function", "The call", "Removing old records", "A test", "Rules",
+            "Poolers and timeouts"]
+RULES = [r"\*\*(Query only|Do all of the work)", "Let errors propagate", "to count duplicates",
+         "byte for byte", "its own consumer", "A rollback cannot undo"]
+
+# Only Debian sid has pgx v5, sqlx and Rails 7, and its root has nothing from npm or NuGet.
+APPLICATIONS = ["go", "rust", "ruby"] if IN_SID else [
+    "psycopg", "django", "node", "java", pytest.param("csharp", marks=needs_dotnet)]
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_a_page_has_the_common_headings_and_rules_in_order(page):
+    text = (TOP / f"docs/sql/{page}.md").read_text()
+    assert re.findall(r"(?m)^## (.*)", text) == HEADINGS
+    rules = text.partition("\n## Rules\n")[2]
+    positions = [re.search(rule, rules).start() for rule in RULES]
+    assert positions == sorted(positions)
+
+
+def test_the_starters_grants_are_those_in_its_header():
+    header = re.findall(r"(?m)^-- +(GRANT .*)", (TOP / "examples/starter/inbox.sql").read_text())
+    assert example(FRAMEWORKS, "grant-starter").splitlines() == header
+
+
+class Shop:
+    """A database whose owner is no superuser, and whose application logs in as another role."""
+
+    def __init__(self, database, form, directory):
+        self.database, self.form, self.directory = database, form, directory
+        self.owner = hand_over(database)
+        self.app = f"{self.owner}_app"
+        self.sql = form_sql(form)
+        self.installer = "postgres" if form == "extension" else self.owner
+        self.execute(self.owner, """
+            CREATE TABLE stock AS SELECT 'Dune' AS title, 0 AS reserved;
+            CREATE TABLE "Reservation" ("OrderId" int, "Title" text)""")
+
+    def execute(self, role, statements):
+        with connect(user=role) as session:
+            session.execute(re.sub(r"\bapp\b", self.app, statements))
+
+    def environment(self, role):
+        port, name = os.environ["PGPORT"], self.owner
+        return os.environ | {
+            "PGUSER": role,
+            "DATABASE_URL": f"postgres://{role}@127.0.0.1:{port}/{name}",
+            "JDBC_URL": f"jdbc:postgresql://127.0.0.1:{port}/{name}?user={role}",
+            "ConnectionStrings__Shop":
+                f"Host=127.0.0.1;Port={port};Username={role};Database={name}"}
+
+    def run(self, role, command, must_succeed=True):
+        """Returns its output."""
+        done = subprocess.run(command, cwd=self.directory, env=self.environment(role), text=True,
+                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=TIMEOUT)
+        assert (done.returncode == 0) == must_succeed, done.stdout[-4000:]
+        return done.stdout
+
+    def admit_the_application(self):
+        self.execute("postgres", "CREATE ROLE app LOGIN")
+        self.execute(self.app, example("docs/start/production.md", "timeouts"))
+        self.execute(self.owner, 'GRANT SELECT, INSERT, UPDATE ON stock, "Reservation" TO app')
+        self.execute(self.installer,
+                     example(FRAMEWORKS, "grant-starter" if self.form == "starter" else "grant"))
+
+    def has_inbox(self):
+        return self.database.value("SELECT to_regnamespace('inbox') IS NOT NULL")
+
+    def effects(self):
+        return self.database.row('SELECT reserved, (SELECT count(*) FROM "Reservation") FROM stock')
+
+    def records(self):
+        table = "processed" if self.form == "starter" else "idem_inbox"
+        return self.database.value(f"SELECT count(*) FROM inbox.{table}")
+
+    def age_the_records(self):
+        """On the starter, a job that paused after each batch would outlast the test's wait."""
+        self.database.execute("""
+            INSERT INTO inbox.processed SELECT 'inventory', n FROM generate_series(1, 40000) n;
+            UPDATE inbox.processed SET claimed_at = now() - interval '1 year'
+            """ if self.form == "starter" else "SELECT inbox.idem_age('1 year')")
+
+
+@pytest.fixture(params=sorted({"starter", "portable", EDITION}))
+def shop(request, create_database, directory):
+    with closing(create_database(edition=None)) as database:
+        shop = Shop(database, request.param, directory)
+        yield shop
+    administer(f"DROP DATABASE IF EXISTS {shop.owner}_test")  # Rails creates it.
+
+
+@pytest.mark.parametrize("name", APPLICATIONS)
+def test_a_page_leads_from_the_migration_to_a_tested_consumer(name, shop):
+    application = getattr(applications, name)(shop)
+
+    if shop.form == "extension":
+        shop.execute("postgres", shop.sql)
+        shop.execute("postgres", example(FRAMEWORKS, "worker"))
+        shop.run(shop.owner, application.up)
+        refusal = shop.run(shop.owner, application.down, must_succeed=False)
+        assert "must be owner of schema" in refusal
+    else:
+        shop.run(shop.owner, application.up)
+        assert shop.has_inbox()
+        shop.run(shop.owner, application.down)
+        assert not shop.has_inbox()
+        shop.run(shop.owner, application.up)
+    shop.admit_the_application()
+    application.build()
+
+    for result in "true\n", "false\n":
+        assert shop.run(shop.app, application.call) == result or not application.prints_result
+        assert (shop.effects(), shop.records()) == ((2, 0), 1)
+    if application.other_call:
+        shop.database.execute("DELETE FROM inbox.processed" if shop.form == "starter"
+                              else "SELECT inbox.idem_reset()")
+        for _ in range(2):
+            shop.run(shop.app, application.other_call)
+            assert (shop.effects(), shop.records()) == ((2, 1), 1)
+
+    # The second run shows that the test needs no clean-up.
+    for _ in range(2 if application.test else 0):
+        output = shop.run(application.tester or shop.app, application.test)
+        assert re.search(application.passed, output)
+
+    if shop.form != "extension":
+        shop.age_the_records()
+        with subprocess.Popen(application.maintain, cwd=shop.directory,
+                              env=shop.environment(shop.app)) as job:
+            try:
+                wait_until(lambda: job.poll() or not shop.records(), "the old records are removed")
+            finally:
+                job.kill()
+        assert shop.records() == 0
