@@ -138,18 +138,18 @@ like($privileges, qr/^SET SESSION AUTHORIZATION ops;.*^REVOKE SELECT \N* FROM pg
 IdemTest::same_lines(dumped_privileges(), $privileges, 'the repair changes none of its lines');
 restores('after the repair');
 
-# The update has to leave a superuser's views alone, because the relays use them.
-foreach my $case ([ 'a superuser', '1.6', $promote, 'admin deploy' ], [ 'demoted', '1.4', $demote, 'deploy' ])
+# The update has to leave the early views alone while the relays can use them.
+foreach my $case ([ 'a superuser', $promote, 'admin deploy' ], [ 'demoted', $demote, 'deploy' ])
 {
-	my ($name, $release, $change, $expected) = @$case;
+	my ($name, $change, $expected) = @$case;
 
-	install($release, "$update TO '$last'", q{SELECT idem_setup('{orders}', guards => false)}, $change);
+	install('1.4', "$update TO '$last'", q{SELECT idem_setup('{orders}', guards => false)}, $change);
 	my $consumer = $node->background_psql('shop', extra_params => [ '-U', 'app' ]);
-	$consumer->query_safe(q{BEGIN; SELECT idem_claim('open', 'orders')});
-	$consumer->query_safe(q{SELECT idem_unsent_lease('orders'), idem_has_due('orders')}) if $change eq $promote;
+	$consumer->query_safe(q{BEGIN; SELECT idem_deliver('open', 'orders', 'x'), idem_enqueue_text('orders', 'billing', 'x')});
+	$consumer->query_safe(q{SELECT idem_take('orders'); SELECT idem_unsent_lease('orders'); TABLE idem_backlog}) if $change eq $promote;
 	as('admin', "SET lock_timeout = '1s'; $update");
-	is($consumer->query_safe('SELECT idem_complete(); COMMIT'), 't', "the owner is $name: the update waits for no consumer");
-	is(as('admin', $owners), $expected, 'and takes no other relations');
+	is($consumer->query_safe('SELECT idem_done(); COMMIT'), 't', "the owner is $name: the update waits for no consumer");
+	is(as('admin', $owners), $expected, "and leaves the objects with: $expected");
 	$consumer->quit;
 }
 
