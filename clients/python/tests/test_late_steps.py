@@ -22,7 +22,7 @@ from idem_inbox.database import psycopg_driver
 from idem_inbox.database.psycopg_internals import PipelinedTransaction
 from idem_inbox.messages.log import log_late_query
 from idem_inbox.runtime import leftover_tasks
-from runners import RIGS, SESSION_RIGS, AsyncOwnPool, AsyncRig, OwnPool, Sessions
+from runners import RIGS, SESSION_RIGS, AsyncOwnPool, AsyncPool, AsyncRig, OwnPool, Sessions
 from servers import APP, EXTENSION, SCHEMA
 
 WRITE = "INSERT INTO effect VALUES (%s)"
@@ -390,6 +390,37 @@ def test_a_pool_of_the_users_own_keeps_its_connection(world, entry_point):
 
     tasks = []
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("is_inbox", [False, True])
+def test_unless_it_gives_that_back_to_psycopgs_pool(world, is_inbox):
+    class Wrapped(AsyncPool):
+        def open(self):
+            self.pool = super().open()
+            return self
+
+        @contextlib.asynccontextmanager
+        async def connection(self):
+            try:
+                yield (lent := await self.pool.getconn())
+            finally:
+                await self.pool.putconn(lent)
+
+    async def step(tx):
+        await gate.wait()
+        await tx.execute(LATE_WRITE)
+
+    async def handler(tx, _message):
+        tasks.append(asyncio.create_task(step(tx)))
+        raise KeyError
+
+    gate, tasks, rig = asyncio.Event(), [], Wrapped(EXTENSION)
+    with rig.closing:
+        entry = Entry(rig, is_inbox)
+        entry.start(world, handler)("a")
+        rig.loop.call_soon_threadsafe(gate.set)
+        [error] = entry.finish(tasks)
+    assert (type(error), world.effects()) == (psycopg.OperationalError, [])
 
 
 @pytest.mark.parametrize("own", [OwnPool], indirect=True)

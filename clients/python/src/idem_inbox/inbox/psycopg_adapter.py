@@ -13,6 +13,7 @@ from ..database.connection import (
     EndingQueries,
     close_for_pool,
     end_transaction,
+    expire,
     replaces_connections,
 )
 from ..database.interface import Rows, T
@@ -117,8 +118,11 @@ class AsyncPsycopgAdapter:
                     with leftovers:
                         return await _commit_async(connection, work, check)
                 except BaseException:
-                    if replaces_connections(database) and leftovers.find():
-                        await close_for_pool(connection, TaskRuntime())
+                    if leftovers.find():
+                        if replaces_connections(database):
+                            await close_for_pool(connection, TaskRuntime())
+                        else:
+                            expire(connection)
                     raise
 
     async def query(self, tx: AsyncConnection[Any], sql: str, *values: object) -> Rows:
