@@ -25,6 +25,10 @@ BEGIN
 	-- With the schema in search_path, another role's overloads could be called.
 	PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
 	home := to_regnamespace(quote_ident(target));
+	IF NOT EXISTS (SELECT FROM pg_class WHERE relnamespace = home AND relname = 'idem_consumer') THEN
+		RAISE undefined_object USING MESSAGE = 'the first schema in search_path does not hold idem_inbox',
+			HINT = 'Put the inbox''s schema first in search_path.';
+	END IF;
 	is_portable := EXISTS (SELECT FROM pg_class WHERE relnamespace = home AND relname = 'idem_setting');
 
 	-- A DROP removes an object's parts too, and stops at any other object with a normal dependency on one.

@@ -123,6 +123,12 @@ is(scalar $node->psql('shop', 'DROP ROLE former'), 0, 'nothing depends any more 
 is(dumped_privileges(), '', 'nor does a dump name it');
 works('installed as 1.14');
 
+# The schema belongs to another role, and PUBLIC may not use it.
+install($last, 'REVOKE USAGE ON SCHEMA public FROM PUBLIC', $demote);
+like(($node->psql('shop', $update))[2], qr/permission denied for schema/, "the owner needs USAGE on the inbox's schema");
+as('admin', $_) foreach example($page, 'schema-usage') =~ s/inbox/public/r, $update;
+works('with that grant');
+
 # Users' grants on what earlier updates have left to admin.
 install('1.4', "$update TO '$last'", $demote, q{
 	SELECT idem_setup('{orders}', guards => false);

@@ -99,6 +99,8 @@ test_move(exit => 'without-library');
 as('administrator', 'CREATE SCHEMA other; CREATE EXTENSION idem_inbox SCHEMA other; CREATE VIEW public.failures AS TABLE other.idem_dead_letters');
 is(join('|', run_in_portable("$psql -At -f prepare-move.sql -c 'SHOW search_path'")), "1|inbox, public\n",
 	'what depends on another inbox does not count, and the search path stays');
+like((run_in_portable("PGOPTIONS='-c search_path=public' $psql -f prepare-move.sql"))[1], qr/does not hold idem_inbox/,
+	'a check of the wrong schema does not pass');
 
 $node->stop;
 done_testing();
