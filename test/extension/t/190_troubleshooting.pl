@@ -272,7 +272,23 @@ sub test_new_role
 	return;
 }
 
+sub test_lost_messages
+{
+	deliver('processed');
+	park('parked');
+	app(q{SELECT idem_receive('received', 'orders', 'Dune')});
+	run_retry_loop();
+	my $lost = app(q{CREATE TEMP TABLE sent_ids AS SELECT unnest('{processed, parked, received, lost}'::text[]) AS id;}
+		  . example('UPGRADING.md', 'lost-messages'));
+
+	is($lost, 'lost', 'the query of the upgrade notes finds only the lost message');
+	deliver($_) foreach qw(processed lost);
+	is(work(), 'lost processed received', 'publishing again repeats nothing');
+	return;
+}
+
 my @cases = (
+	'lost messages' => \&test_lost_messages,
 	'a claim hangs' => \&test_hanging_claim,
 	'its blocker is idle' => \&test_idle_blocker,
 	'a duplicate lacks its work' => \&test_duplicate_without_work,
