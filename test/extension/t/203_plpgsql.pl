@@ -141,8 +141,10 @@ sub test_visitors
 sub test_first_check
 {
 	my ($api) = @_;
-	my $check = example('docs/start/production.md', 'check');
+	my $check = 'SELECT public.inbox_health()';
 
+	as('shop', example($page, 'health'));
+	is(call($api, 'anon', $check), '42501', "$form: a visitor cannot run the health check");
 	like(call($api, 'app', $check), qr/Maintenance has never run/, "$form: the first check warns");
 	call($api, 'app', 'SELECT public.maintain_inbox()');
 	is(call($api, 'app', $check), '', "$form: unless maintenance has run once");
