@@ -31,8 +31,9 @@ def test_an_extra_supplies_whatever_the_manual_imports():
             imported.add(node.module.partition(".")[0])
     supplied = {module for extra in EXTRAS if extra != "test" for module in modules_of(extra)}
     for_tests = {"pytest", "pytest_asyncio"} & set(modules_of("test"))
-    # The reader's own application, and the HTTP client with which it calls a payment provider.
-    readers_own = {"shop", "requests"}
+    # The reader's own application, its copy of once(), its migration tool, and the HTTP client with
+    # which it calls a payment provider.
+    readers_own = {"shop", "once", "alembic", "requests"}
     assert imported - sys.stdlib_module_names - supplied - for_tests == {"idem_inbox", *readers_own}
 
 
