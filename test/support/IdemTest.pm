@@ -106,6 +106,28 @@ sub poll
 	return;
 }
 
+# reload NODE: reloads the configuration, and waits until new sessions have it.
+sub reload
+{
+	my ($node) = @_;
+	my $loaded_at = $node->safe_psql('postgres', 'SELECT pg_conf_load_time()');
+
+	$node->reload;
+	poll($node, "SELECT pg_conf_load_time() > '$loaded_at'");
+	return;
+}
+
+# write_retention NODE, VALUE: sets idem_inbox.retention in postgresql.conf, or removes it if
+# the value is undefined.  It does not reload.
+sub write_retention
+{
+	my ($node, $value) = @_;
+
+	$node->adjust_conf('postgresql.conf', 'idem_inbox.retention', undef);
+	$node->append_conf('postgresql.conf', "idem_inbox.retention = '$value'") if defined $value;
+	return;
+}
+
 # create_maintenance_loop NODE: the procedures of maintain.sql.
 sub create_maintenance_loop
 {

@@ -30,12 +30,9 @@ sub sql
 sub in_file
 {
 	my ($value) = @_;
-	my $loaded_at = sql('SELECT pg_conf_load_time()');
 
-	$node->adjust_conf('postgresql.conf', 'idem_inbox.retention', undef);
-	$node->append_conf('postgresql.conf', "idem_inbox.retention = '$value'") if defined $value;
-	$node->reload;
-	IdemTest::poll($node, "SELECT pg_conf_load_time() > '$loaded_at'");
+	IdemTest::write_retention($node, $value);
+	IdemTest::reload($node);
 	return;
 }
 

@@ -105,24 +105,6 @@ sub in_days
 	return $output =~ /^(\d+) days\z/m ? $1 : $output =~ /^(\d+):00:00\z/m ? $1 / 24 : $output =~ s/^1 year\z/360/mr;
 }
 
-sub in_file
-{
-	my ($value) = @_;
-
-	$node->adjust_conf('postgresql.conf', 'idem_inbox.retention', undef);
-	$node->append_conf('postgresql.conf', "idem_inbox.retention = '$value'") if defined $value;
-	return;
-}
-
-sub reload
-{
-	my $loaded_at = $node->safe_psql('postgres', 'SELECT pg_conf_load_time()');
-
-	$node->reload;
-	IdemTest::poll($node, "SELECT pg_conf_load_time() > '$loaded_at'");
-	return;
-}
-
 sub prepare
 {
 	my (%case) = @_;
@@ -143,11 +125,11 @@ sub prepare
 	}
 	if (my $value = $case{server} // $case{removed})
 	{
-		in_file($value);
-		reload();
+		IdemTest::write_retention($node, $value);
+		IdemTest::reload($node);
 	}
-	in_file($case{server} // $case{unloaded});
-	reload() if $case{removed};
+	IdemTest::write_retention($node, $case{server} // $case{unloaded});
+	IdemTest::reload($node) if $case{removed};
 	return;
 }
 
@@ -166,7 +148,7 @@ foreach my $case (@cases)
 		is(in_days($node->safe_psql($who eq 'without_library' ? 'lost' : 'shop', $sql)),
 			$days, "$name: $who says $days days" . ($reason ? ", because $reason" : ''));
 	}
-	in_file(undef);
+	IdemTest::write_retention($node, undef);
 	$node->restart if $case->{server} || $case->{removed};
 }
 
