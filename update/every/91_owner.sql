@@ -45,6 +45,18 @@ BEGIN
 		EXECUTE format('ALTER %s %s OWNER TO %s', member.kind, member.identity, inbox.owner);
 		CONTINUE WHEN member.initprivs IS NULL;
 
+		-- The previous owner may be an application that is a superuser only during updates, and a grant
+		-- to an owner leaves no trace.  So if it has such grants on other objects, it keeps the use of
+		-- this one, unless that is private or would now act on the data with the new owner's privileges.
+		IF EXISTS (SELECT FROM idem_inbox_private._idem_members() m, aclexplode(m.acl) a
+				   WHERE a.grantee = member.owner AND a.grantee <> m.owner AND a.privilege_type = member.privilege) AND
+		   EXISTS (SELECT FROM idem_inbox_private._idem_members() m LEFT JOIN pg_proc p ON (p.oid, m.privilege) = (m.id, 'EXECUTE')
+				   WHERE (m.id, m.privilege) = (member.oid, member.privilege)
+					 AND (p.prosecdef IS NOT TRUE OR starts_with(m.name, 'idem_health_')))
+		THEN
+			EXECUTE format('GRANT %s ON %s %s TO %s', member.privilege, member.kind, member.identity, member.owner::regrole);
+		END IF;
+
 		-- pg_dump writes whatever differs from pg_init_privs, which still names the previous owner.
 		-- A GRANT by this script records the whole ACL there, so the users' grants are set aside
 		-- meanwhile.  An UPDATE of pg_init_privs would miss its entries in pg_shdepend.

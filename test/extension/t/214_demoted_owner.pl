@@ -123,6 +123,21 @@ is(scalar $node->psql('shop', 'DROP ROLE former'), 0, 'nothing depends any more 
 is(dumped_privileges(), '', 'nor does a dump name it');
 works('installed as 1.14');
 
+# The application's role is a superuser only while it updates.  A grant to an object's owner leaves no trace.
+install('1.6', q{SELECT idem_grant('app', 'consumer'), idem_register('orders', owner => 'app')});
+foreach my $target ("TO '$last'", '')
+{
+	as('admin', "ALTER ROLE app SUPERUSER; SET ROLE app; $update $target; RESET ROLE; ALTER ROLE app NOSUPERUSER");
+	is(join('', ($node->psql('shop', q{SELECT idem_defer(gen_random_uuid(), 'orders', 'x')}, extra_params => [ '-U', 'app' ]))[ 0, 2 ]),
+		'0', "a consumer that has run UPDATE $target can call the functions that it created");
+}
+is(as('admin', $functions_of_app), '', 'although it no longer owns them');
+is( as('admin', q{SELECT bool_or(has_function_privilege('app', oid, 'EXECUTE')) FROM pg_proc
+				  WHERE proname IN ('idem_set_min_retention', '_idem_held_retention')}),
+	'f', "it gets none that is private, or acts with the owner's privileges");
+like(dumped_privileges(), qr/^GRANT \N*idem_deliver\N* TO app;/m, 'a dump has its grants');
+restores('after an update by a consumer');
+
 # The schema belongs to another role, and PUBLIC may not use it.
 install($last, 'REVOKE USAGE ON SCHEMA public FROM PUBLIC', $demote);
 like(($node->psql('shop', $update))[2], qr/permission denied for schema/, "the owner needs USAGE on the inbox's schema");
