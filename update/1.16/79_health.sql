@@ -25,3 +25,8 @@
 -- The check "privileges" names pg_write_all_data.
 --
 -- @shared health/health.shared.sql
+
+--
+-- The hint of the check "retries" moves the views and functions along with the tables.
+--
+-- @replace idem_health_retries

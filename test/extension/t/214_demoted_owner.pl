@@ -240,6 +240,10 @@ as('admin', $update);
 is(as('admin', $owners), 'deploy', "after pg_upgrade, an update still finds the tables' owner");
 like(($node->psql('shop', q{SELECT idem_unsent_lease('orders')}))[2], qr/controlled by another role/,
 	'but that role must be a superuser');
+$node->safe_psql('postgres', 'CREATE DATABASE kept TEMPLATE shop OWNER app');
+as('admin', as('admin', q{SELECT hint FROM idem_health() WHERE status = 'error'}));
+works('after the hint of idem_health()');
+$node->safe_psql('postgres', 'DROP DATABASE shop; ALTER DATABASE kept RENAME TO shop');
 hand_over();
 works('handed over after pg_upgrade');
 restores('after pg_upgrade');
