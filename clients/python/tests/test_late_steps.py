@@ -7,11 +7,14 @@ import asyncio
 import contextlib
 import gc
 import threading
+from unittest import mock
 
 import psycopg
 import psycopg_pool
 import pytest
 import sqlalchemy.event
+import sqlalchemy.orm
+from sqlalchemy.ext.asyncio import AsyncSession
 
 import idem_inbox.psycopg
 import idem_inbox.sqlalchemy
@@ -392,6 +395,28 @@ def test_a_pool_of_the_users_own_keeps_its_connection(world, entry_point):
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("is_pooled", [False, True])
+def test_so_does_a_fixture_that_patches_the_pool_of_an_existing_runner(world, is_pooled):
+    async def handler(*_):
+        tasks.append(asyncio.create_task(asyncio.sleep(60)))
+        raise KeyError
+
+    async def main():
+        async with (psycopg_pool.AsyncConnectionPool(APP, min_size=2, open=False) as pool,
+                    pool.connection() if is_pooled
+                    else await psycopg.AsyncConnection.connect(APP) as only):
+            runner = idem_inbox.psycopg.AsyncRunner(pool, world.consumer, handler, slots=1)
+            # With autospec, the substitute has the name and the module of the original.
+            with mock.patch.object(pool, "connection", autospec=not is_pooled or None,
+                                   return_value=contextlib.nullcontext(only)):
+                with pytest.raises(KeyError):
+                    await runner.try_once(Message("a"))
+            assert tasks and not only.closed
+
+    tasks = []
+    asyncio.run(main())
+
+
 @pytest.mark.parametrize("is_inbox", [False, True])
 def test_unless_it_gives_that_back_to_psycopgs_pool(world, is_inbox):
     class Wrapped(AsyncPool):
@@ -524,6 +549,48 @@ def test_the_callers_session_or_connection_is_not_closed_again(rig, world, owned
     gate, kept = asyncio.Event(), []
     rig.run(main())
     assert world.effects() == ["the caller's"]
+
+
+@on(ASYNC_SESSIONS)
+def test_a_connection_from_get_bind_serves_other_tasks_after_a_failure(rig, world):
+    async def handler(session, message):
+        await rig.sql(session, WRITE, message.id)
+        if message.id == "failing":
+            raise KeyError
+
+    async def main():
+        class Routing(sqlalchemy.orm.Session):
+            def get_bind(self, *_, **__):
+                return connection.sync_connection
+
+        async with rig.database.kw["bind"].connect() as connection:
+            sessions = sqlalchemy.orm.sessionmaker(class_=AsyncSession, sync_session_class=Routing)
+            inbox = idem_inbox.sqlalchemy.AsyncInbox(sessions, world.consumer, schema=SCHEMA,
+                                                     attempts=1)
+            for key in "failing", "a":
+                await asyncio.create_task(inbox.process(Message(key, ""), handler))
+
+    rig.run(main())
+    assert (world.effects(), list(world.letters())) == (["a"], ["failing"])
+
+
+@on(ASYNC_SESSIONS)
+def test_a_subclass_leaves_its_block_at_once_and_sees_the_error(rig, world):
+    class Traced(AsyncSession):
+        async def __aexit__(self, kind, *more):
+            endings.append(kind)
+            await super().__aexit__(kind, *more)
+
+    async def handler(*_):
+        tasks.append(asyncio.create_task(asyncio.sleep(60)))
+        raise KeyError
+
+    endings, tasks = [], []
+    sessions = sqlalchemy.orm.sessionmaker(rig.database.kw["bind"], class_=Traced)
+    inbox = idem_inbox.sqlalchemy.AsyncInbox(sessions, world.consumer, schema=SCHEMA, attempts=1)
+    rig.run(inbox.process(Message("a", ""), handler))
+    assert endings[0] is KeyError
+    rig.loop.call_soon_threadsafe(tasks[0].cancel)
 
 
 def test_a_nested_inboxs_task_counts_for_the_outer_try():

@@ -188,3 +188,33 @@ def test_a_test_may_run_in_a_transaction_of_asyncpg(world):
     event.listen(Audited, "before_commit",
                  lambda session: session.execute(insert(world, Message("audit", None))))
     assert (asyncio.run(main()), world.done()) == (["claimed", "duplicate"], [])
+
+
+def test_subclasses_of_the_sessions_outlast_a_failure_that_leaves_a_task(world):
+    class Traced(AsyncSession):
+        async def __aexit__(self, kind, *more):
+            endings.append(kind)
+            await super().__aexit__(kind, *more)
+
+    async def handler(session, message):
+        await session.execute(insert(world, message))
+        if message.id == "a":
+            tasks.append(asyncio.create_task(asyncio.sleep(60)))
+            raise KeyError
+
+    async def main():
+        class Routing(Session):
+            def get_bind(self, *_, **__):
+                return connection.sync_connection
+
+        engine = create_async_engine(URL if HAS_PSYCOPG_3 else "postgresql+asyncpg://")
+        inbox = AsyncInbox(sessionmaker(class_=Traced, sync_session_class=Routing), world.name,
+                           attempts=1)
+        async with engine.connect() as connection:
+            results = [await asyncio.create_task(inbox.process(Message(name, name), handler))
+                       for name in "ab"]
+        await engine.dispose()
+        return [result.verdict for result in results]
+
+    endings, tasks = [], []
+    assert (asyncio.run(main()), world.done(), endings[0]) == (["dead", "ack"], ["b"], KeyError)

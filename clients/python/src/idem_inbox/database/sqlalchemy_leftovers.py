@@ -3,7 +3,7 @@
 A session that is bound to a connection is left alone, because that connection is the caller's.
 """
 import asyncio
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, ExitStack
 from typing import TYPE_CHECKING, Any
 
 from sqlalchemy import event
@@ -19,7 +19,7 @@ if TYPE_CHECKING:  # importing it requires greenlet
     from sqlalchemy.ext.asyncio import AsyncSession
 
 
-def guard_rollback(session: Session, claiming: Connection) -> None:
+def guard_rollback(session: Session, claiming: Connection, after_rollback: ExitStack) -> None:
     """Call it right before the rollback, during which a session still accepts queries."""
     if isinstance(session.bind, Connection) or claiming.closed or claiming.invalidated:
         return
@@ -37,6 +37,8 @@ def guard_rollback(session: Session, claiming: Connection) -> None:
             raise ResourceClosedError("the handler has failed, so its transaction is ending")
 
     event.listen(claiming, "before_cursor_execute", refuse)
+    # A session's get_bind() may return a connection that its owner goes on using.
+    after_rollback.callback(event.remove, claiming, "before_cursor_execute", refuse)
 
 
 async def close_after(leftovers: LeftoverTasks, session: "AsyncSession",
@@ -46,7 +48,9 @@ async def close_after(leftovers: LeftoverTasks, session: "AsyncSession",
     So this closes it now, and again by leaving its block once the tasks have ended. Leaving it now
     would let a task run first, and return that task's connection to the pool during its query.
     """
-    if isinstance(session.sync_session.bind, Connection) or not leftovers.find():
+    # A subclass's __aexit__() may need the error or this task's context, or may release something.
+    only_closes = type(session).__aexit__.__module__.startswith("sqlalchemy.")
+    if not only_closes or isinstance(session.sync_session.bind, Connection) or not leftovers.find():
         return
     postponed = block.pop_all()
     try:

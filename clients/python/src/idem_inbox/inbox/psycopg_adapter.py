@@ -14,7 +14,7 @@ from ..database.connection import (
     close_for_pool,
     end_transaction,
     expire,
-    replaces_connections,
+    is_replaceable,
 )
 from ..database.interface import Rows, T
 from ..database.psycopg_commit_internals import CommitCheck
@@ -119,7 +119,7 @@ class AsyncPsycopgAdapter:
                         return await _commit_async(connection, work, check)
                 except BaseException:
                     if leftovers.find():
-                        if replaces_connections(database):
+                        if is_replaceable(connection, database):
                             await close_for_pool(connection, TaskRuntime())
                         else:
                             expire(connection)
