@@ -52,7 +52,7 @@ SELECT begin_message('m-5');
 INSERT INTO work VALUES ('m-5');
 SELECT pg_current_wal_insert_lsn() AS written \gset
 COMMIT;
-SELECT pg_current_wal_flush_lsn() >= :'written' AS on_disk;
+SELECT pg_current_wal_flush_lsn() >= :'written' AS on_disk_after_function;
 BEGIN;
 SELECT idem_begin('m-6', 'mail.confirm');
 SET LOCAL synchronous_commit = off;
