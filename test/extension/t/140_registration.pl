@@ -209,7 +209,7 @@ $_->quit foreach values %queued;
 
 SKIP:
 {
-	skip 'the server lacks ICU', 1 unless $node->safe_psql('postgres', q{SELECT count(*) FROM pg_collation WHERE collprovider = 'i'});
+	skip 'the server lacks ICU', 1 unless $node->safe_psql('postgres', q{SELECT count(*) FROM pg_collation WHERE collname = 'und-x-icu'});
 	like(
 		run_as('admin', q{
 			CREATE COLLATION any_case (provider = icu, locale = '@colStrength=secondary', deterministic = false);
