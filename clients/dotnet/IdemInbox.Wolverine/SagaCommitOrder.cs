@@ -17,7 +17,7 @@ namespace IdemInbox;
 //     the step, every After(), every other AfterCommit(), PrepareAsync(), the saga's COMMIT, the context's COMMIT
 //
 // The exception is an ordinary handler under Wolverine's EF Core middleware, which commits the context after every After().
-// A saga that such a handler returns commits last, and the handler's messages commit with the context.
+// A saga that such a handler returns commits last, together with the handler's messages.
 internal sealed class SagaCommitOrder(Type middleware) : IHandlerPolicy
 {
     private readonly List<(Type Message, Type Saga, Type Id)> starts = [];
@@ -41,7 +41,7 @@ internal sealed class SagaCommitOrder(Type middleware) : IHandlerPolicy
             starts.AddRange(sagas.Where(saga => MayStart(chain, saga)).Select(saga => (chain.MessageType, saga, IdOf(saga, container))));
             // For an ordinary handler that returns a saga, Wolverine would open the storage outside all middleware.
             if (chain is not SagaChain)
-                chain.Middleware.AddRange([new NoteOutbox(), .. sagas.Select(saga => OpenStorage(saga, container)), new RestoreOutbox()]);
+                chain.Middleware.AddRange(sagas.Select(saga => OpenStorage(saga, container)));
             // Inside the middleware's try block, and around the storage, which is added at the end of the list.
             var position = chain.Middleware.FindLastIndex(frame => frame is Wolverine.Middleware.TryFinallyWrapperFrame) + 1;
             chain.PostCommitPostprocessors.Remove(commit);
@@ -66,26 +66,6 @@ internal sealed class SagaCommitOrder(Type middleware) : IHandlerPolicy
 
     private static Frame OpenStorage(Type saga, IServiceContainer container) =>
         (Frame)Activator.CreateInstance(typeof(EnrollAndFetchSagaStorageFrame<,>).MakeGenericType(IdOf(saga, container), saga))!;
-
-    // Opening a saga's storage makes it the outbox. If the handler had one, it must keep that, so that HandlerScope
-    // knows who commits the context. This is decided at run time, because [Transactional] is applied after all policies.
-    private sealed class NoteOutbox() : ContextStatement(context => $"var outboxBeforeSaga = {context}.Transaction;");
-
-    private sealed class RestoreOutbox() : ContextStatement(context =>
-        $"if (outboxBeforeSaga is not (null or {typeof(MessageContext).FullName})) {context}.EnlistInOutbox(outboxBeforeSaga);");
-
-    private abstract class ContextStatement(Func<string, string> code) : SyncFrame
-    {
-        private Variable? context;
-
-        public override IEnumerable<Variable> FindVariables(IMethodVariables chain) => [context = chain.FindVariable(typeof(MessageContext))];
-
-        public override void GenerateCode(GeneratedMethod method, ISourceWriter writer)
-        {
-            writer.WriteLine(code(context!.Usage));
-            Next?.GenerateCode(method, writer);
-        }
-    }
 
     private sealed class AfterInnerFrames(MethodCall call) : AsyncFrame
     {

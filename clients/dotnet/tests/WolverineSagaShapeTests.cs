@@ -74,6 +74,8 @@ public abstract class WolverineSagaShapeTests(WolverineSagaShapeTests.Service se
 
     public record ReturnTab(Guid Id) : Command(Id);
 
+    public record PublishAndReturnTab(Guid Id) : Command(Id);
+
     public record ContinueTab(Guid Id) : Command(Id);
 
     public record StartOrContinueTab(Guid Id) : Command(Id);
@@ -143,6 +145,14 @@ public abstract class WolverineSagaShapeTests(WolverineSagaShapeTests.Service se
 
         public static (Tab, Stepped) Handle(ReturnTab command, Shop shop) => (new() { Id = command.Id }, shop.Step(command.Id));
 
+        public static async Task<Tab> Handle(PublishAndReturnTab command, Shop shop, IMessageBus bus)
+        {
+            shop.Step(command.Id);
+            foreach (var line in shop.ChangeTracker.Entries<Line>())
+                await bus.PublishAsync(new Stepped(line.Entity.Saga));
+            return new() { Id = command.Id };
+        }
+
         public static void Handle(Stepped stepped, Service service) => service.Events.Add(stepped.Id);
     }
 
@@ -171,13 +181,13 @@ public abstract class WolverineSagaShapeTests(WolverineSagaShapeTests.Service se
                 SELECT {Quoted}.idem_register('/');
                 CREATE TABLE trip ("Id" uuid PRIMARY KEY, "Steps" int);
                 CREATE TABLE line (
-                    "Id" uuid, "Saga" uuid, "Title" text REFERENCES book INITIALLY DEFERRED, xact xid8 DEFAULT pg_current_xact_id(),
+                    "Id" uuid, "Saga" uuid, "Title" text REFERENCES book INITIALLY DEFERRED,
                     "Trip" uuid REFERENCES trip INITIALLY DEFERRED, "Tab" uuid REFERENCES wolverine.tabs INITIALLY DEFERRED);
 
                 -- The transactions that have stored an event.
-                CREATE TABLE sender (xact xid8);
+                CREATE TABLE sender (xact xid);
                 CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS
-                    $$BEGIN INSERT INTO sender VALUES (pg_current_xact_id()); RETURN NULL; END$$;
+                    $$BEGIN INSERT INTO sender VALUES (pg_current_xact_id()::xid); RETURN NULL; END$$;
                 CREATE TRIGGER noted AFTER INSERT ON wolverine.wolverine_incoming_envelopes
                     FOR EACH ROW WHEN (NEW.message_type LIKE '%Stepped') EXECUTE FUNCTION note();
 
@@ -310,14 +320,23 @@ public abstract class WolverineSagaShapeTests(WolverineSagaShapeTests.Service se
         Assert.Equal(trouble is Trouble.None or Trouble.KeyToSaga ? 1 : 2, tries);
     }
 
+    // The context's outbox would add to the change tracker during the loop.
+    [Theory]
+    [InlineData(false)]
+    [InlineData(true)]
+    public async Task A_handler_that_returns_a_saga_may_publish_while_it_reads_the_context(bool guards)
+    {
+        await PrepareAsync(guards, (_, _) => { });
+        await DeliverAsync(new PublishAndReturnTab(Id));
+        Assert.Equal(OneStep, await EffectsAsync());
+    }
+
     [Fact]
-    public async Task The_messages_of_a_handler_that_returns_a_saga_are_stored_with_the_first_commit()
+    public async Task The_messages_of_a_handler_that_returns_a_saga_are_stored_with_that_saga()
     {
         await PrepareAsync(guards: false, (_, _) => { });
         await DeliverAsync(new ReturnTab(Id));
         Assert.Equal(OneStep, await EffectsAsync());
-        Assert.Equal(service.HasEfTransactions, await service.AskAsync($"""
-            SELECT xact IN (TABLE sender) FROM line WHERE "Saga" = '{Id}'
-            """));
+        Assert.Equal(true, await service.AskAsync($"SELECT xmin IN (SELECT xact FROM sender) FROM wolverine.tabs WHERE id = '{Id}'"));
     }
 }
