@@ -5,6 +5,7 @@ using IdemInbox;
 using Microsoft.EntityFrameworkCore;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Hosting;
+using Npgsql;
 using Wolverine;
 using Wolverine.EntityFrameworkCore;
 using Wolverine.ErrorHandling;
@@ -160,6 +161,9 @@ public abstract class WolverineSagaShapeTests(WolverineSagaShapeTests.Service se
     // The portable edition's guards can be switched while the host runs.
     public abstract class Service(TransactionMiddlewareMode? mode) : Edition(InboxEdition.Portable), IAsyncLifetime
     {
+        // The context's data source, which cannot read or write arrays.
+        NpgsqlDataSource slimSource = null!;
+
         public IHost Host { get; private set; } = null!;
 
         public bool HasEfTransactions => mode != null;
@@ -172,6 +176,7 @@ public abstract class WolverineSagaShapeTests(WolverineSagaShapeTests.Service se
         public override async ValueTask InitializeAsync()
         {
             await base.InitializeAsync();
+            slimSource = new NpgsqlSlimDataSourceBuilder(Name).Build();
             var builder = Microsoft.Extensions.Hosting.Host.CreateEmptyApplicationBuilder(null);
             builder.Services.AddSingleton(this).AddIdemInbox(options => options.Schema = Schema);
             builder.UseWolverine(Configure);
@@ -204,6 +209,7 @@ public abstract class WolverineSagaShapeTests(WolverineSagaShapeTests.Service se
         {
             await Host.StopAsync();
             Host.Dispose();
+            await slimSource.DisposeAsync();
             await DisposeAsync();
             GC.SuppressFinalize(this);
         }
@@ -218,7 +224,7 @@ public abstract class WolverineSagaShapeTests(WolverineSagaShapeTests.Service se
             options.Publish(rule => rule.MessagesImplementing<Command>().ToPostgresqlQueue("sagas")
                 .CustomizeOutgoing(envelope => envelope.Id = ((Command)envelope.Message!).Id));
             options.Policies.UseDurableLocalQueues();
-            options.Services.AddDbContextWithWolverineIntegration<Shop>(shop => shop.UseNpgsql(Name));
+            options.Services.AddDbContextWithWolverineIntegration<Shop>(shop => shop.UseNpgsql(slimSource));
             if (mode != null)
             {
                 options.UseEntityFrameworkCoreTransactions(mode.Value);
