@@ -233,7 +233,8 @@ set_timeouts($node, $_) foreach qw(outdated starter);
 $database = 'outdated';
 sql(q{CREATE EXTENSION idem_inbox VERSION '1.11'});
 ends('the update', 'administrator', example('docs/operations/upgrading.md', 'update'), 'LOCK idem_consumer');
-is(sql(q{SELECT installed_version = default_version FROM pg_available_extensions WHERE name = 'idem_inbox'}), 't', 'and reaches this version');
+my $version = q{SELECT extversion FROM pg_extension WHERE extname = 'idem_inbox'};
+is(sql($version), $node->safe_psql('other_node', $version), 'and reaches this version');
 
 $database = 'starter';
 sql('SET ROLE migrator;' . starter_script() . example($page, 'consumers')
