@@ -83,6 +83,12 @@ foreach my $libraries ('', 'idem_inbox')
 	$node->restart;
 	like((poll())[0], $is_invalid, 'and after a restart');
 	is((poll())[1], 'quiet', 'which needs no file');
+
+	in_file('180 days');
+	IdemTest::write_retention($node, undef);
+	$node->append_conf('postgresql.conf', q{include = 'missing.conf'});
+	like((poll())[0], $is_invalid, 'and while the files lack the line, but cannot be reloaded');
+	$node->adjust_conf('postgresql.conf', 'include', undef);
 	in_file(undef);
 	is_quiet("$server, once the line is removed");
 
