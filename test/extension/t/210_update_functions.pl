@@ -83,6 +83,8 @@ foreach my $update ([ '1.12', '1.13', '', { %consumers, monitor => $monitor } ],
 }
 
 # While the update to 1.14 waits for a report, it holds nothing, so the report and a migration go on.
+# Since PostgreSQL 18, the GRANT in idem_setup() locks its view, so it queues behind the update like any new reader.
+my $migration = $node->pg_version >= 18 ? q{(SELECT '' FROM idem_register('c'))} : q{idem_setup('{c}', guards => false)};
 foreach my $order ([ 'SELECT FROM idem_generation', 'idem_attention' ], [ 'SELECT FROM idem_attention', 'idem_generation' ],
 	[ 'ANALYZE idem_manifest', 'idem_generation' ])
 {
@@ -94,7 +96,7 @@ foreach my $order ([ 'SELECT FROM idem_generation', 'idem_attention' ], [ 'SELEC
 	$update->query_until(qr/started/, "SET lock_timeout = 0;\n\\echo started\nALTER EXTENSION idem_inbox UPDATE TO '1.14';\n");
 	IdemTest::poll($node, q{
 		SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND waitstart < clock_timestamp() - interval '200 ms')});
-	is(sql(q{SELECT idem_setup('{c}', guards => false), idem_claim('m', 'c')}), '|claimed', "after $first, a migration and a claim go on");
+	is(sql("SELECT $migration, idem_claim('m', 'c')"), '|claimed', "after $first, a migration and a claim go on");
 	$report->query_safe("SELECT FROM $second; COMMIT");
 	is($update->query_safe(q{SELECT extversion FROM pg_extension WHERE extname = 'idem_inbox'}),
 		'1.14', 'and the update follows the report');

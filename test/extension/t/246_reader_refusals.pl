@@ -89,9 +89,12 @@ copy_without_library($node, 'intact', 'copy', 'GRANT ALL ON SCHEMA inbox TO app;
 	like((move($node, 'copy', 'without-library'))[1], qr/ERROR:  must be (superuser|owner)/, 'an ordinary role is refused');
 }
 
+# Version 1.1 has an access method for integers and text.  Since PostgreSQL 18, the planner loads
+# its handler for a comparison of those, so the first such query fails before the script's own check.
 create_inbox($node, 'early', version => '1.1');
 like((move($node, copy_without_library($node, 'early', 'copy'), 'without-library'))[1],
-	qr/ERROR:  .* before 1.2 .*\nHINT: +Repair the library/, 'so is version 1.1');
+	$node->pg_version >= 18 ? qr/ERROR:  could not access file "lost/ : qr/ERROR:  .* before 1.2 .*\nHINT: +Repair the library/,
+	'so is version 1.1');
 ok((move($node, 'early', 'to-portable'))[0], 'which the usual move accepts');
 
 # After the hint has been followed, the damage no longer counts.
