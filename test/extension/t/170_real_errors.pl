@@ -51,7 +51,9 @@ foreach my $database (sort keys %databases)
 		"$shown|$shown|$shown", "$database: the views decode what the encoding has");
 	next if $encoding ne 'UTF8';
 
-	is($sql->("SET standard_conforming_strings = off; SELECT idem_cause(\$t\$$traces{$_}\$t\$)"), $_, "$database: $_")
+	# PostgreSQL 19 no longer allows this setting.
+	my $old_strings = $node->pg_version->major < 19 ? 'SET standard_conforming_strings = off;' : '';
+	is($sql->("$old_strings SELECT idem_cause(\$t\$$traces{$_}\$t\$)"), $_, "$database: $_")
 	  foreach sort keys %traces;
 
 	is( $sql->(q{
