@@ -1,6 +1,0 @@
---
--- This update changes only functions, so it needs no table or view to itself.  A call can
--- begin on the functions of 1.15, and end on those of 1.16.  Naming one weak lock keeps
--- the next step from locking everything.
---
--- @lock idem_consumer ACCESS SHARE

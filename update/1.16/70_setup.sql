@@ -1,4 +1,0 @@
---
--- The steps of idem_setup() have names.
---
--- @shared setup/setup.shared.sql
