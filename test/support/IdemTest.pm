@@ -6,6 +6,10 @@
 #
 #	my $node = IdemTest::new_node('main', preload => 1, conf => [ ... ]);
 #
+# The servers have the default settings, unless the test asks for these:
+#
+#	use IdemTest qw(bare_claims no_worker);
+#
 # The extension comes from the server's own directories, or from where the
 # settings in the file $TEMP_CONFIG, which every node of
 # PostgreSQL::Test::Cluster includes, say it is.
@@ -23,9 +27,19 @@ use Test::More;
 # "make check-portable" runs some tests on portable/idem_inbox.sql instead.
 my $portable = ($ENV{IDEM_EDITION} // '') eq 'portable';
 
-# Said here, because the server's modules say it in the middle of a test.
+my %opt_outs = (
+	# The test makes many claims in autocommit mode.
+	bare_claims => [ 'idem_inbox.require_finish = off', 'idem.require_finish = off' ],
+	# The test takes each maintenance step itself, or needs a server on which nothing else happens.
+	no_worker => ['idem_inbox.worker = off']);
+my @opted_out;
+
 sub import
 {
+	my (undef, @names) = @_;
+
+	push @opted_out, map { @{ $opt_outs{$_} // die "IdemTest has no option $_" } } @names;
+	# Said here, because the server's modules say it in the middle of a test.
 	plan skip_all => 'initdb refuses to be run by root' if $> == 0;
 	# of the other kinds of tests
 	delete $ENV{PGOPTIONS};
@@ -48,9 +62,8 @@ sub new_node
 	$node->append_conf('postgresql.conf',
 		"shared_preload_libraries = 'idem_inbox'")
 	  if $opt{preload};
-	# The tests claim in autocommit, over and over, and leave attempts half-done.
-	$node->append_conf('postgresql.conf', $_)
-	  foreach 'idem_inbox.lone_claim = off', 'idem_inbox.lease = 0';
+	# The tests leave attempts half-done.
+	$node->append_conf('postgresql.conf', $_) foreach 'idem_inbox.lease = 0', @opted_out;
 	$node->append_conf('postgresql.conf', $_) foreach @{ $opt{conf} // [] };
 	if ($opt{start} // 1)
 	{

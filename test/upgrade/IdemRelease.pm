@@ -7,7 +7,7 @@ use warnings;
 
 use Exporter qw(import);
 use IdemPortable;
-use IdemTest;
+use IdemTest qw(bare_claims no_worker);
 use IPC::Run;
 use PostgreSQL::Test::Utils;
 

@@ -89,7 +89,7 @@ def inbox(server):
         administer(f"CREATE DATABASE {name}")
         with connect(dbname=name) as database:
             database.execute("CREATE EXTENSION idem_inbox")
-    inbox = connect(dbname="monitoring", options="-c idem_inbox.lone_claim=off")
+    inbox = connect(dbname="monitoring", options="-c idem_inbox.require_finish=off")
     cause_problems(inbox)
     yield inbox
     for name in EXPORTERS:

@@ -7,7 +7,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemLoadTest qw(claim_sql outage_sql);
-use IdemTest;
+use IdemTest qw(bare_claims no_worker);
 use Test::More;
 
 # Without other snapshots, every step can be taken at once.

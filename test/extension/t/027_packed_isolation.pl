@@ -9,7 +9,7 @@ use warnings;
 use File::Basename qw(dirname);
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
-use IdemTest;
+use IdemTest qw(bare_claims no_worker);
 use IPC::Run;
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -50,7 +50,7 @@ sub without_packing
 
 my $node = IdemTest::new_node('main',
 	conf => [ 'max_prepared_transactions = 5', 'autovacuum = off', 'log_statement = none',
-		'intervalstyle = postgres_verbose', 'idem_inbox.lone_claim = off', 'idem_inbox.lease = 0' ]);
+		'intervalstyle = postgres_verbose', 'idem_inbox.require_finish = off', 'idem_inbox.lease = 0' ]);
 $node->safe_psql('postgres', q{
 	CREATE TABLE packed (records bigint);
 	CREATE PROCEDURE pack() LANGUAGE sql AS 'INSERT INTO packed SELECT idem_pack()';

@@ -8,7 +8,7 @@ use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemAutostart;
 use IdemExamples qw(example);
-use IdemTest;
+use IdemTest qw(bare_claims);
 use Test::More;
 
 my $node = stock_server('main');

@@ -9,7 +9,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemAutostart;
-use IdemTest;
+use IdemTest qw(bare_claims);
 use Test::More;
 
 my $node = stock_server('main', conf => [ 'max_worker_processes = 2', 'max_logical_replication_workers = 0' ]);

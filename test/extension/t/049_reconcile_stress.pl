@@ -13,7 +13,7 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
-use IdemTest;
+use IdemTest qw(bare_claims);
 use IO::Socket::UNIX;
 use POSIX ();
 use PostgreSQL::Test::Utils;

@@ -8,7 +8,7 @@ use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IPC::Run;
 use IdemLoadTest qw(outage_sql pass_days_sql);
-use IdemTest;
+use IdemTest qw(bare_claims);
 use PostgreSQL::Test::Utils;
 use Test::More;
 

@@ -8,7 +8,7 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
-use IdemTest;
+use IdemTest qw(bare_claims);
 use PostgreSQL::Test::Utils;
 use Test::More;
 
@@ -218,7 +218,7 @@ my $calls = qq{
 	SELECT idem_claim(E'held $quoted', E'mail $quoted') FROM idem_claim(E'held $quoted', E'mail $quoted');
 	SELECT idem_claim_many(ARRAY[E'$quoted', repeat(E'$quoted', 100)], E'mail $quoted')};
 my $before = -s $node->logfile;
-session('mallory', "SET idem_inbox.lone_claim = off; $calls");
+session('mallory', "SET idem_inbox.require_finish = off; $calls");
 $node->append_conf('postgresql.conf', 'idem_inbox.worker = on');
 $node->reload;
 $node->wait_for_log(qr/message "begun x/, $before);

@@ -12,7 +12,7 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
-use IdemTest;
+use IdemTest qw(bare_claims);
 use IdemRandomCalls;
 use IPC::Run;
 use PostgreSQL::Test::Utils;

@@ -11,7 +11,7 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
-use IdemTest;
+use IdemTest qw(bare_claims);
 use IdemRandomCalls;
 use List::Util qw(min);
 use PostgreSQL::Test::Utils;

@@ -13,7 +13,7 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
-use IdemTest;
+use IdemTest qw(bare_claims no_worker);
 use List::Util qw(pairmap pairvalues);
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -75,7 +75,7 @@ sub instructions
 		[
 			'valgrind', '--tool=callgrind', "--callgrind-out-file=$out",
 			'--dump-before=pg_backend_pid', 'postgres', '--single', '-D', $node->data_dir,
-			'-c', 'idem_inbox.lone_claim=off', 'postgres'
+			'-c', 'idem_inbox.require_finish=off', 'postgres'
 		],
 		'<' => \join('', map { "$_\nSELECT pg_backend_pid()\n" } 'SELECT', @lines),
 		'>' => \my $stdout,

@@ -9,7 +9,7 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
-use IdemTest;
+use IdemTest qw(bare_claims no_worker);
 use Test::More;
 
 my ($between, $checkpoints) = (250, 28);

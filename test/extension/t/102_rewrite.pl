@@ -9,7 +9,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemLoadTest qw(pass_days_sql);
-use IdemTest;
+use IdemTest qw(bare_claims no_worker);
 use Test::More;
 
 my $node = IdemTest::new_node('main', conf => ['autovacuum = off']);

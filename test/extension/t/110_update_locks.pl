@@ -8,7 +8,7 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
-use IdemTest;
+use IdemTest qw(bare_claims no_worker);
 use Test::More;
 
 my $node = IdemTest::new_node('main', extension => 0, conf => [ 'autovacuum = off', 'max_prepared_transactions = 1' ]);

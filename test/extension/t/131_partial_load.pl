@@ -9,7 +9,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemLoadTest qw(dump_tables empty_sql outcome_function pass_days_sql);
-use IdemTest;
+use IdemTest qw(bare_claims no_worker);
 use List::Util qw(shuffle);
 use Test::More;
 

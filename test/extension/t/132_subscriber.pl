@@ -8,7 +8,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemLoadTest qw(claim_sql drain_sql dump_tables empty_sql outcome_function pass_days_sql);
-use IdemTest;
+use IdemTest qw(bare_claims);
 use PostgreSQL::Test::Utils;
 use Test::More;
 

@@ -8,7 +8,7 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
-use IdemTest;
+use IdemTest qw(no_worker);
 use Test::More;
 
 my $node = IdemTest::new_node('main', conf => ['autovacuum = off']);

@@ -9,7 +9,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemLoadTest qw(claim_sql drain_sql dump_tables empty_sql pass_days_sql);
-use IdemTest;
+use IdemTest qw(bare_claims no_worker);
 use Test::More;
 
 my $node = IdemTest::new_node('main', conf => ['autovacuum = off']);

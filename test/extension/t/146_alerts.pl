@@ -12,7 +12,7 @@ use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use HTTP::Tiny;
 use IdemPortable;
-use IdemTest;
+use IdemTest qw(bare_claims);
 use IPC::Run;
 use JSON::PP;
 use PostgreSQL::Test::Cluster;

@@ -7,7 +7,7 @@ use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemExamples qw(example);
 use IdemPortable;
-use IdemTest;
+use IdemTest qw(bare_claims no_worker);
 use IPC::Run;
 use PostgreSQL::Test::Utils;
 use Test::More;

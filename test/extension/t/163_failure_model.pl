@@ -10,7 +10,7 @@ use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemFailureModel;
 use IdemPortable;
-use IdemTest;
+use IdemTest qw(bare_claims no_worker);
 use List::Util qw(first max);
 use Test::More;
 

@@ -9,7 +9,7 @@ use File::Basename qw(dirname);
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemPortable;
-use IdemTest;
+use IdemTest qw(bare_claims);
 use IPC::Run;
 use PostgreSQL::Test::Utils;
 use Test::More;

@@ -8,7 +8,7 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
-use IdemTest;
+use IdemTest qw(bare_claims);
 use Test::More;
 
 my $node = IdemTest::new_node('main', preload => 1, conf => [ 'idem_inbox.worker = off', 'client_min_messages = error' ]);

@@ -10,7 +10,7 @@ use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemPortable;
 use IdemTwoReaders qw(create_inbox copy_without_library);
-use IdemTest;
+use IdemTest qw(bare_claims);
 use PostgreSQL::Test::Utils;
 use Test::More;
 

@@ -10,7 +10,7 @@ use lib "$FindBin::RealBin/../../support";
 use IdemManual qw(end_session);
 use IdemPortable;
 use IdemStarter qw(session_as ask answers_as create_edition);
-use IdemTest;
+use IdemTest qw(bare_claims);
 use PostgreSQL::Test::Utils;
 use Test::More;
 

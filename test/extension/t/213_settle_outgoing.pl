@@ -10,7 +10,7 @@ use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemExamples qw(example);
 use IdemPortable;
-use IdemTest;
+use IdemTest qw(no_worker);
 use Test::More;
 
 my $node = IdemTest::new_node('main', extension => 0, conf => ['search_path = inbox']);

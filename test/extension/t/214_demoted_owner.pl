@@ -11,7 +11,7 @@ use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemExamples qw(example);
 use IdemPortable;
-use IdemTest;
+use IdemTest qw(bare_claims no_worker);
 use PostgreSQL::Test::Utils;
 use Test::More;
 

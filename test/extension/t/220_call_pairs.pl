@@ -15,7 +15,7 @@ use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use File::Glob qw(bsd_glob GLOB_BRACE GLOB_NOMAGIC);
 use IdemPortable;
-use IdemTest;
+use IdemTest qw(bare_claims);
 use IO::Select;
 use IPC::Open2;
 use PostgreSQL::Test::Utils;

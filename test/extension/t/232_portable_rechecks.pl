@@ -9,7 +9,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemPortable;
-use IdemTest;
+use IdemTest qw(bare_claims no_worker);
 use Test::More;
 
 my $node = IdemTest::new_node('main', extension => 0);

@@ -9,7 +9,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemPortable;
-use IdemTest;
+use IdemTest qw(bare_claims);
 use Test::More;
 
 # In all SQL below, <c> is a consumer that only this trial uses, and <wait> is max_wait.

@@ -12,7 +12,7 @@ use lib "$FindBin::RealBin/../../support";
 use IdemExamples qw(example);
 use IdemMigration qw(start_server create_database as step owners_copy);
 use IdemPortable;
-use IdemTest;
+use IdemTest qw(bare_claims);
 use IPC::Run;
 use PostgreSQL::Test::Utils;
 use Test::More;

@@ -11,7 +11,7 @@ use File::Copy qw(copy);
 use IdemExamples qw(example);
 use IdemMigration qw(start_server create_database try_as as shell_as step);
 use IdemTwoReaders qw(move);
-use IdemTest;
+use IdemTest qw(bare_claims);
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;

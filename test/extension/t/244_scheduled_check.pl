@@ -11,7 +11,7 @@ use IdemExamples qw(example);
 use IdemLoadTest qw(pass_days_sql);
 use IdemMigration qw(start_server create_database try_as as shell_as);
 use IdemPortable;
-use IdemTest;
+use IdemTest qw(bare_claims no_worker);
 use PostgreSQL::Test::Utils;
 use Test::More;
 

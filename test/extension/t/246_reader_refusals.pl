@@ -9,7 +9,7 @@ use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemPortable;
 use IdemTwoReaders qw(create_inbox fill_at_random copy_without_library move check_same_move);
-use IdemTest;
+use IdemTest qw(bare_claims no_worker);
 use PostgreSQL::Test::Utils;
 use Test::More;
 

@@ -13,7 +13,7 @@ use IdemExamples qw(blocks_of example);
 use IdemMigration qw(start_server create_database step);
 use IdemPortable;
 use IdemStarter qw($page $moving_page starter_script);
-use IdemTest;
+use IdemTest qw(bare_claims no_worker);
 use IPC::Run;
 use PostgreSQL::Test::Utils;
 use Test::More;

@@ -11,7 +11,7 @@ use lib "$FindBin::RealBin/../../support";
 use IdemExamples qw(example);
 use IdemMigration qw(start_server create_database as shell_as);
 use IdemPortable;
-use IdemTest;
+use IdemTest qw(bare_claims no_worker);
 use Test::More;
 
 my $node = start_server(conf => [ 'autovacuum = off', 'log_statement = none', "search_path = 'inbox, public'" ]);
