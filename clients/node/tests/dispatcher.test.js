@@ -42,7 +42,7 @@ for (const [inbox, wrap] of [['current', (adapter) => adapter], ['older', withou
     const { execute, runner, value } = world;
     for (const id of 'abc') {
       await execute(`SELECT idem_claim('${id}', $consumer),
-        idem_send_text('out', '${id}1'), idem_send_text('out', '${id}2')`);
+        idem_send_text('out', '${id}1'), idem_send_text('out', '${id}2'), idem_complete()`);
     }
     await execute(`UPDATE idem_outbox SET stored_at = stored_at - interval '61 s'
       WHERE consumer_id = (SELECT consumer_id FROM idem_consumer WHERE name = $consumer)`);

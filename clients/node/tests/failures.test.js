@@ -5,9 +5,8 @@ const assert = require('node:assert/strict');
 const { once } = require('node:events');
 const { createServer } = require('node:http');
 const { InvalidMessage, RetryLater, UsageError } = require('idem-inbox');
-const { fromPool } = require('idem-inbox/pg');
 const {
-  deferred, newPool, nothing, testDrivers, testPool, throwing, verdicts,
+  deferred, nothing, testDrivers, testPool, throwing, verdicts,
 } = require('./drivers');
 const { SUPERUSER } = require('./servers');
 
@@ -262,26 +261,6 @@ testPool('a handler that hangs stops neither the sweeps nor the other retries', 
   await consumer.runDue(handler);
   assert.deepEqual(tried, ['hangs', 'next']);
   assert.match(logged.join('\n'), /^error .*'hangs': a retry has been running.*$/);
-});
-
-testPool("a role with 1.2's grants works as before, and is told once", async (world) => {
-  const { consumer, database, inbox, execute, logged, dead } = world;
-  const role = `"${consumer}"`;
-  await execute(`CREATE ROLE ${role} LOGIN; SELECT idem_grant($consumer, 'consumer');
-    SELECT idem_register($consumer, owner => $consumer);
-    REVOKE ALL ON FUNCTION idem_fail, idem_retry_next, idem_claim_retry, idem_unsent_ready, idem_unsent_take,
-      idem_unsent_fail FROM ${role}`);
-  let isUp = false;
-  const old = inbox({ publish: () => assert.ok(isUp) }, fromPool(newPool(database, { user: consumer })));
-  for (const id of 'ab') {
-    assert.equal((await old.process({ id, body: id }, throwing(new Error()))).verdict, 'dead');
-    assert.equal((await old.process({ id: id + id }, (tx, m) => old.send(tx, m, 'out', id))).verdict, 'retry');
-    assert.equal(await old.retryDue(nothing), 0);
-  }
-  isUp = true;
-  assert.deepEqual([await old.sweep(0), await dead()], [2, ['a', 'b']]);
-  assert.deepEqual(logged.flatMap((text) => text.match(/^warn (\w+)\(\) is unavailable.*idem_grant/)?.[1] ?? []),
-    ['idem_fail', 'idem_unsent_ready', 'idem_unsent_fail', 'idem_retry_next', 'idem_unsent_take']);
 });
 
 testPool('each redelivery postpones the stored copy', async ({ inbox, execute }) => {

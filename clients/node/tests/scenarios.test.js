@@ -105,7 +105,7 @@ for (const scenario of scenarios.filter(({ only }) => only?.includes('node') ?? 
 
 // The guards of docs/start/production.md. The extension's are settings, and the portable edition's are in a table.
 const GUARDS = {
-  extension: { options: '-c idem_inbox.lone_claim=error -c idem_inbox.auto_register=off -c idem_inbox.require_finish=on' },
+  extension: { options: '-c idem_inbox.auto_register=off -c idem_inbox.require_finish=on' },
   portable: {},
 };
 const GUARDED = Object.entries(ADAPTERS).flatMap(([name, adapt]) => Object.entries(GUARDS).map(

@@ -7,7 +7,8 @@ const { InvalidMessage, UsageError } = require('idem-inbox');
 const { send } = require('idem-inbox/pg');
 const { testDrivers, testPool, verdicts } = require('./drivers');
 
-const UNSENT = `SELECT ARRAY(SELECT convert_from(body, 'UTF8') FROM unnest('{a,b,c}'::text[]) m, idem_unsent(m, $consumer))`;
+const UNSENT = `SELECT ARRAY(SELECT convert_from(body, 'UTF8') FROM idem_outbox JOIN idem_consumer USING (consumer_id)
+  WHERE name = $consumer ORDER BY stored_at)`;
 
 /** Stores bodies such as "a1" for the message "a", without publishing them. */
 function store(inbox, ...bodies) {

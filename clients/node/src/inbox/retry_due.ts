@@ -50,8 +50,8 @@ export async function retryDue<Tx>(
   let processed = 0;
   // One at a time, so that a letter that kills the process or takes long costs the others nothing.
   for (let taken = 0; taken < limit; taken++) {
-    const [letter] = await db.ifAvailable('idem_retry_next()', 'dead letters are not retried',
-      () => db.rows<Stored>(db.sql.retryNext, db.consumer)) ?? [];
+    const [letter] = await db.ifAvailable('idem_retry_take()', 'dead letters are not retried',
+      () => db.rows<Stored>(db.sql.retryTake, db.consumer, 1, '1 min', 1)) ?? [];
     if (!letter) break;
     onLetter?.(letter.id);
     if (await retryOne(db, letter, handler)) processed++;

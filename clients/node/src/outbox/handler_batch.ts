@@ -5,17 +5,12 @@ import type { Database } from '../database/database.js';
 import { interval } from '../database/statements.js';
 import type { Hold } from '../effects/effect_record.js';
 import type { Failure } from './failures.js';
-import { LEASE_MS, NO_TRY, RENEW_EVERY_MS, type Try, idsAndTries } from './leases.js';
+import { LEASE_MS, NO_TRY, RENEW_EVERY_MS, handlersTry, idsAndTries } from './leases.js';
 import type { Unsent } from './outgoing.js';
 
 export const LEFT_TO_HANDLER_MS = 60_000;
 /** So many messages may be read again before each effect. */
 const SHORT_LIST = 10;
-
-/** A message that has not been taken has the try 0. */
-function handlersTry({ id }: Unsent): Try {
-  return { id, try: 0 };
-}
 
 export class HandlerBatch<Tx> {
   private readonly left: Set<Unsent>;

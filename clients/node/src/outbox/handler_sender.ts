@@ -7,6 +7,7 @@ import type { Service } from '../hosting/service.js';
 import { UsageError } from '../messages/errors.js';
 import { bytesOf, keyOf, textOfId } from '../messages/values.js';
 import type { Body, GivenProperties, Headers, Message } from '../types.js';
+import { handlersTry, idsAndTries } from './leases.js';
 import { KEY_NEEDS_UPDATE, NAME_NEEDS_UPDATE, type Unsent, headersToStore } from './outgoing.js';
 import { type Sender, trackSending } from './send.js';
 
@@ -23,6 +24,20 @@ export interface Sent extends Unsent {
 /** The inbox gives a named message a UUID of version 8. An older one ignores the name. */
 function isDerived(id: string): boolean {
   return id.split('-')[2]?.startsWith('8') === true;
+}
+
+/**
+ * Returns what a claim has sent, in the order of the calls, without what a savepoint has undone. The
+ * inbox lists neither keyed messages nor those of a test's open transaction, but a renewal finds the latter.
+ */
+export async function stillStored<Tx>(db: Database<Tx>, id: string, sent: Sent[]): Promise<Unsent[]> {
+  const listed = await db.rows<Unsent>(db.sql.unsentOfClaim, id, db.consumer);
+  const found = listed.length > 0 || sent.length === 0 ? listed
+    : await db.rows<{ id: string }>(db.sql.unsentRenew, db.consumer, ...idsAndTries(sent.map(handlersTry)), '0');
+  const ids = new Set(found.map((row) => row.id));
+  const kept = sent.filter((row) => row.hasOrderingKey || ids.has(row.id));
+  if (listed.length > 0 && !kept.some((row) => row.hasOrderingKey)) return listed;
+  return [...new Map([...kept, ...listed].map((row) => [row.id, row])).values()];
 }
 
 export class HandlerSender<Tx> {

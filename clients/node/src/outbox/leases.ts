@@ -54,6 +54,11 @@ export function hasOutcomes({ confirmed, givenBack, failed }: Outcomes): boolean
   return confirmed.length + givenBack.length + failed.length > 0;
 }
 
+/** A message that has not been taken has the try 0. */
+export function handlersTry({ id }: Unsent): Try {
+  return { id, try: 0 };
+}
+
 /** Returns two parameters of a statement. */
 export function idsAndTries(tries: Try[]): [string[], string[]] {
   return [tries.map(({ id }) => id), tries.map((each) => String(each.try))];

@@ -110,11 +110,8 @@ export class Round<Tx> {
   }
 }
 
-/** Before 1.3, every key has to be asked for; since then, the needed ones bring along the others. */
-export async function readUnsent<Tx>(db: Database<Tx>, keys: string[], needed = keys): Promise<Unsent[]> {
-  return await db.ifAvailable('idem_unsent_ready()', "a stream's messages may leave out of order",
-    () => db.rows<Unsent>(db.sql.unsentReady, needed, db.consumer)) ??
-    await db.rows<Unsent>(db.sql.unsent, keys, db.consumer);
+export function readUnsent<Tx>(db: Database<Tx>, keys: string[]): Promise<Unsent[]> {
+  return db.rows<Unsent>(db.sql.unsentReady, keys, db.consumer);
 }
 
 /** Publishes what the messages of one claim have left. Returns the failures by incoming message. */
@@ -130,7 +127,7 @@ export async function resend<Tx>(
   const round = new Round(db);
   try {
     for (let isPartial = true; isPartial && round.failures.length === 0;) {
-      const rows = await readUnsent(db, keys, needed);
+      const rows = await readUnsent(db, needed);
       await round.publish(rows.map((row) => ({ ...row, stream }))).finally(() => round.deleteConfirmed());
       isPartial = stream !== null && rows.length > 0 && rows.at(-1)?.key !== keyOf(last);
     }

@@ -12,35 +12,12 @@ const DELETE_EVERY_MS = 1000;
 const FIRST_TAKE = 10;
 const MAX_TAKE = 100;
 
-/** For an inbox older than 1.3, where only row locks keep two sweepers apart. */
-async function sweepInTransactions<Tx>(db: Database<Tx>, olderThan: string): Promise<number> {
-  for (let total = 0; ;) {
-    const { published, failures: [failure] } = await db.commit(async (tx) => {
-      const round = new Round(db, db.publishTimeoutMs);
-      const { rows } = await db.query<Unsent>(tx, db.sql.unsentNext, db.consumer, olderThan);
-      await round.publish(rows, { record: false });
-      if (round.published > 0) await db.query(tx, db.sql.sent, round.confirmed);
-      return round;
-    });
-    total += published;
-    if (published > 0) continue;
-    if (failure) throw failure.error;
-    return total;
-  }
-}
-
 /** No publish outlasts the lease. */
 export async function takeUnsent<Tx>(
   db: Database<Tx>, tx: Tx, howMany: number, olderThan: string,
 ): Promise<Unsent[]> {
   const lease = interval(2 * db.publishTimeoutMs);
   return (await db.query<Unsent>(tx, db.sql.unsentTake, db.consumer, howMany, olderThan, lease)).rows;
-}
-
-/** Returns undefined if the inbox is older than 1.3. */
-function take<Tx>(db: Database<Tx>, howMany: number, olderThan: string): Promise<Unsent[] | undefined> {
-  return db.ifAvailable('idem_unsent_take()', 'the sweeper publishes inside a transaction',
-    () => db.commit((tx) => takeUnsent(db, tx, howMany, olderThan)));
 }
 
 async function publishTaken<Tx>(db: Database<Tx>, rows: Unsent[]): Promise<Round<Tx>> {
@@ -71,8 +48,7 @@ export async function sweep<Tx>(
   let total = 0;
   let firstError: Error | undefined;
   for (let howMany = FIRST_TAKE; !signal?.aborted;) {
-    let rows = await take(db, howMany, olderThan);
-    if (!rows) return total + await sweepInTransactions(db, olderThan);
+    let rows = await db.commit((tx) => takeUnsent(db, tx, howMany, olderThan));
     for (const name of earlier) {
       if (rows.length > 0) break;
       earlier.delete(name);

@@ -8,8 +8,8 @@ import { inSpan } from '../messages/tracing.js';
 import { nameOf, withFingerprint, withValue } from '../messages/values.js';
 import { Lanes } from '../order/lanes.js';
 import type { HandlerOutbox } from '../outbox/handler_outbox.js';
-import type { Sent } from '../outbox/handler_sender.js';
-import { type Unsent, outgoingOf } from '../outbox/outgoing.js';
+import { stillStored } from '../outbox/handler_sender.js';
+import { outgoingOf } from '../outbox/outgoing.js';
 import type { Result } from '../types.js';
 import { HandlerTransaction, type TryParts, type Tried } from './handler_transaction.js';
 import { type Fate, type LetterStore, isRefusal, resultOf } from './letter_store.js';
@@ -29,14 +29,6 @@ const FAILURE_EVENTS: Record<Fate, LogEvent> = {
   'parked without id': LogEvent.ParkedWithoutId,
   processed: LogEvent.ProcessedDespiteError,
 };
-
-/** The inbox lists only a claim's unkeyed messages. This adds the others, in the order of the calls. */
-function withKeyed(listed: Unsent[], sent: Sent[]): Unsent[] {
-  if (!sent.some(({ hasOrderingKey }) => hasOrderingKey)) return listed;
-  const ids = new Set(listed.map(({ id }) => id));
-  const kept = sent.filter(({ id, hasOrderingKey }) => hasOrderingKey || ids.has(id));
-  return [...new Map([...kept, ...listed].map((row) => [row.id, row])).values()];
-}
 
 export class Tries<Tx> {
   /** A letter's commit releases its key in the database, while its messages have yet to leave. */
@@ -67,12 +59,10 @@ export class Tries<Tx> {
 
   /** Neither waits for the database, nor stores or publishes anything after the try. */
   async runForTest(task: Task): Promise<TryResult> {
-    const { db } = this.parts;
     const { outcome, sent = [], error } = await this.traced(task, () => this.try(task));
     if (error) throw error;
     if (outcome !== 'claimed') return { outcome, sent: [] };
-    const rows = await db.rows<Unsent>(db.sql.unsent, [nameOf(task.message)], db.consumer);
-    return { outcome, sent: withKeyed(rows, sent).map(outgoingOf) };
+    return { outcome, sent: (await stillStored(this.parts.db, nameOf(task.message), sent)).map(outgoingOf) };
   }
 
   private traced({ message, headers }: Task, job: () => Promise<Tried>): Promise<Tried> {
