@@ -60,7 +60,8 @@ public abstract class MassTransitOutboxTests(Edition edition) : MassTransitTests
     protected override void Register(IReceiveEndpointConfigurator endpoint, IRegistrationContext context) =>
         endpoint.UseIdemInboxAndOutbox<BookstoreContext>(context);
 
-    Task<object?> Unsent() => Server.AskAsync($"SELECT count(*) FROM {Edition.Quoted}.idem_unsent('{Id}'::text, '{Name}.work')");
+    Task<object?> Unsent() => Server.AskAsync($"SELECT count(*) FROM {Edition.Quoted}.idem_outbox JOIN {Edition.Quoted}.idem_consumer " +
+        $"USING (consumer_id) WHERE name = '{Name}.work' AND message_id = '{Id}'");
 
     Task<object?> AgeAsync() => Server.AskAsync($"SELECT {Edition.Quoted}.idem_age('1 min')");
 

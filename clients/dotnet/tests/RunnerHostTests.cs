@@ -73,7 +73,7 @@ public class RunnerHostTests(PortableEdition edition) : RunnerBase(edition)
         Assert.False(shutdown.IsCompleted);
         Gate.SetResult();
         await shutdown.WaitAsync(Patience);
-        Assert.Equal(0L, await Ask("SELECT count(*) FROM idem_unsent(1, $consumer)"));
+        Assert.Equal(0L, await Ask("SELECT count(*) FROM idem_outbox JOIN idem_consumer USING (consumer_id) WHERE name = $consumer"));
     }
 
     [Fact]
@@ -136,7 +136,7 @@ public class RunnerHostTests(PortableEdition edition) : RunnerBase(edition)
         await Ask("SELECT idem_age('2 hours')");
         await runner.HandleAsync(Order(1));
         Assert.Equal(["performed", "disposed", "asked", "disposed"], calls);
-        Assert.Equal(0L, await Ask("SELECT count(*) FROM idem_unsent(1, $consumer)"));
+        Assert.Equal(0L, await Ask("SELECT count(*) FROM idem_outbox JOIN idem_consumer USING (consumer_id) WHERE name = $consumer"));
     }
 
     [Theory]

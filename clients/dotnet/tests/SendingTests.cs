@@ -8,23 +8,7 @@ using Microsoft.Extensions.Hosting;
 
 namespace Packages;
 
-public class SendingOnExtension(ExtensionEdition edition) : SendingTests(edition)
-{
-    [Fact]
-    public async Task Work_that_sends_nothing_needs_no_sending_functions()
-    {
-        await Server.AskAsync($"ALTER FUNCTION {Edition.Quoted}.idem_unsent RENAME TO hidden");
-        try
-        {
-            foreach (var outcome in new[] { Outcome.Claimed, Outcome.Duplicate })
-                Assert.Equal(outcome, await Client.ProcessAsync(new("m", Name), (_, _) => Task.CompletedTask, Publish));
-        }
-        finally
-        {
-            await Server.AskAsync($"ALTER FUNCTION {Edition.Quoted}.hidden RENAME TO idem_unsent");
-        }
-    }
-}
+public class SendingOnExtension(ExtensionEdition edition) : SendingTests(edition);
 
 public class SendingOnPortable(PortableEdition edition) : SendingTests(edition);
 

@@ -179,7 +179,7 @@ public abstract class VerdictTests(Edition edition) : VerdictsBase(edition)
             {
                 if (++opened != 2)
                     return;
-                await Ask("SELECT idem_replay($consumer)");
+                await Ask("SELECT idem_age('1 hour')");
                 byOther = await Consumer(Reserves).RetryDueAsync();
             }).Build();
         Assert.Equal((0, 1, "1", ""), (await Consumer(Reserves, source: slow).RetryDueAsync(), byOther, await Orders(), await States()));
@@ -225,27 +225,6 @@ public abstract class VerdictTests(Edition edition) : VerdictsBase(edition)
                 (_, options) => (options.Pause, options.Attempts) = (TimeSpan.Zero, attempts)).BuildServiceProvider();
         var result = await services.GetRequiredKeyedService<InboxConsumer>(Name).HandleAsync(Message("a"));
         Assert.Equal((verdict, typeof(FormatException), "1", ""), (result.Verdict, result.Error?.GetType(), await Orders(), await States()));
-    }
-
-    [Fact]
-    public async Task A_role_with_the_grants_of_an_earlier_release_works_as_it_did()
-    {
-        var role = $"old_{Guid.NewGuid():N}";
-        await Ask($"""
-            CREATE ROLE {role} LOGIN; SELECT idem_grant('{role}', 'consumer');
-            REVOKE ALL ON FUNCTION idem_fail, idem_retry_next, idem_claim_retry, idem_unsent_ready, idem_unsent_take, idem_unsent_fail FROM {role}
-            """);
-        await using var source = NpgsqlDataSource.Create($"{Server.Name};Username={role}");
-        var refuses = true;
-        var consumer = Consumer((work, token) => work.Message.Id == "sends" ? work.Outbox.SendTextAsync("out", "", null, token) : throw new FormatException(),
-            options => options.Publisher = (_, _) => refuses ? throw new InvalidMessageException() : Task.CompletedTask, source);
-        Assert.Equal(Verdict.Dead, (await consumer.HandleAsync(Message("a"))).Verdict);
-        Assert.Equal("\"body\"", await Ask("SELECT payload::text FROM idem_attention WHERE consumer = $consumer"));
-        Assert.Equal(Verdict.Retry, (await consumer.HandleAsync(Message("sends"))).Verdict);
-        await Assert.ThrowsAsync<AggregateException>(() => consumer.SweepAsync(TimeSpan.Zero));
-        refuses = false;
-        Assert.Equal((0, 1), (await consumer.RetryDueAsync(), await consumer.SweepAsync(TimeSpan.Zero)));
-        Assert.Equal(2, Logged.Count(line => line.Text.Contains("idem_grant()")));
     }
 
     sealed class FailsOnceAfterCommit : DbTransactionInterceptor

@@ -8,7 +8,7 @@ namespace IdemInbox;
 internal sealed class InboxFeature(string consequence, params string[] functions)
 {
     public static readonly InboxFeature Retrying =
-        new("dead letters are not retried", "idem_fail", "idem_retry_next", "idem_claim_retry");
+        new("dead letters are not retried", "idem_fail", "idem_retry_take", "idem_claim_retry");
 
     public static readonly InboxFeature Sending =
         new("failed publishes are not recorded, and sweeps hold a transaction", "idem_unsent_ready", "idem_unsent_take", "idem_unsent_fail");

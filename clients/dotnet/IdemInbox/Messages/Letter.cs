@@ -22,14 +22,13 @@ internal sealed partial record Letter(
     public static InvalidMessageException Incomplete() =>
         new("The dead letter lacks its body or its own id, so it has to be published again.");
 
-    // flags: expressions for IsLast and WasReported, since idem_retry_next() has no such columns.
     public static async Task<List<Letter>> ReadAsync(
-        NpgsqlConnection connection, string call, string flags, NpgsqlParameter[] parameters,
+        NpgsqlConnection connection, string call, NpgsqlParameter[] parameters,
         CancellationToken cancellation)
     {
         await using var command = connection.Command(
             "SELECT message_id, body, headers::text, payload::text, reason, failures, " +
-            $"{flags} FROM {call}", parameters);
+            $"is_last, was_reported FROM {call}", parameters);
         await using var row = await command.ExecuteReaderAsync(cancellation);
         var letters = new List<Letter>();
         while (await row.ReadAsync(cancellation))

@@ -147,14 +147,14 @@ internal sealed class LetterStore(
     // One at a time, so that a letter that is slow or kills the process costs no other letter a try.
     public Task<Letter?> TakeNextAsync(CancellationToken cancellation) =>
         transactions.CommitAsync(async (connection, token) => await canRetry(connection, token)
-            ? (await Letter.ReadAsync(connection, $"{prefix}idem_retry_next($1, 1)", "false, true",
+            ? (await Letter.ReadAsync(connection, $"{prefix}idem_retry_take($1, 1)",
                 [Sql.Text(consumer)], token)).SingleOrDefault()
             : null, cancellation);
 
     public Task<List<Letter>> TakeAsync(
         int count, TimeSpan lease, int maxUnreported, CancellationToken cancellation) =>
         transactions.CommitAsync((connection, token) => Letter.ReadAsync(
-            connection, $"{prefix}idem_retry_take($1, $2, $3, $4)", "is_last, was_reported",
+            connection, $"{prefix}idem_retry_take($1, $2, $3, $4)",
             [Sql.Text(consumer), Sql.Value(count), Sql.Interval(lease), Sql.Value(maxUnreported)],
             token), cancellation);
 

@@ -87,19 +87,9 @@ public sealed class ClaimOutbox
     /// Returns the committed messages in order, for a framework that publishes them itself. Those that are parked or
     /// behind a parked one are left out. Those of a stream's earlier positions come first, about 100 at a time.
     /// </summary>
-    public async Task<IReadOnlyList<UnsentMessage>> GetUnsentAsync(CancellationToken cancellation = default)
-    {
-        var function = await InboxFeature.Sending.IsAvailableAsync(connection, claim.Schema, cancellation) ? "idem_unsent_ready" : "idem_unsent";
-        try
-        {
-            return await UnsentMessage.ReadAsync(connection, $"{Sql.Prefix(claim.Schema)}{function}($1, $2)",
-                [Sql.Id(claim.MessageId), Sql.Text(claim.Consumer)], cancellation);
-        }
-        catch (PostgresException error) when (error.SqlState == PostgresErrorCodes.UndefinedFunction)
-        {
-            return [];      // the database is still at 1.1, so nothing can have been stored
-        }
-    }
+    public async Task<IReadOnlyList<UnsentMessage>> GetUnsentAsync(CancellationToken cancellation = default) =>
+        await UnsentMessage.ReadAsync(connection, $"{Sql.Prefix(claim.Schema)}idem_unsent_ready($1, $2)",
+            [Sql.Id(claim.MessageId), Sql.Text(claim.Consumer)], cancellation);
 
     /// <summary>Deletes messages that the broker has confirmed.</summary>
     public Task MarkSentAsync(IEnumerable<Guid> ids) =>

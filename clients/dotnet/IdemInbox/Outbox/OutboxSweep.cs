@@ -1,6 +1,4 @@
-using System.Data;
 using System.Diagnostics;
-using Npgsql;
 
 namespace IdemInbox;
 
@@ -25,19 +23,10 @@ internal sealed class OutboxSweep(
 
     public async Task<int> RunAsync(TimeSpan olderThan, ConsumerLog? log)
     {
-        (database, var canLease) = await transactions.UseAsync(async (connection, token) =>
-            (connection.ConnectionString, await InboxFeature.Sending.IsAvailableAsync(connection, schema, token)), cancellation);
-        if (canLease)
-        {
-            await SweepDueAsync(olderThan);
-            if (olderThan == TimeSpan.Zero)
-                await SweepRememberedAsync();
-        }
-        else
-        {
-            log?.Unavailable(InboxFeature.Sending);
-            await transactions.UseAsync((connection, _) => SweepLockedAsync(connection, olderThan), cancellation);
-        }
+        database = await transactions.UseAsync((connection, _) => Task.FromResult(connection.ConnectionString), cancellation);
+        await SweepDueAsync(olderThan);
+        if (olderThan == TimeSpan.Zero)
+            await SweepRememberedAsync();
         return errors.Count == 0 ? total : throw new AggregateException("Some messages were not published.", errors);
     }
 
@@ -115,29 +104,6 @@ internal sealed class OutboxSweep(
             await DeleteAsync();
         }
         return total - before;
-    }
-
-    // Before 1.3, only row locks keep other sweepers away, and what fails stays at the front.
-    private async Task<int> SweepLockedAsync(NpgsqlConnection connection, TimeSpan olderThan)
-    {
-        var skipped = 0;
-        while (true)
-        {
-            await using var transaction = await connection.BeginTransactionAsync(IsolationLevel.ReadCommitted, cancellation);
-            var wanted = Size + skipped;
-            var messages = await UnsentMessage.ReadAsync(connection, $"{Sql.Prefix(schema)}idem_unsent_next($1, $2, $3)",
-                [Sql.Text(consumer), Sql.Value(wanted), Sql.Interval(olderThan)], cancellation);
-            var published = new List<Guid>();
-            foreach (var message in messages)
-                if (!failedIds.Contains(message.IncomingId) && await TryPublishAsync(message) == null)
-                    published.Add(message.Id);
-            await UnsentMessage.DeleteAsync(new HeldConnection(connection), schema, [.. published]);
-            await transaction.CommitAsync(CancellationToken.None);
-            skipped = messages.Count - published.Count;
-            // So many failures suggest that the broker is down.
-            if (messages.Count < wanted || failedIds.Count > Size)
-                return total;
-        }
     }
 
     private async Task<Exception?> TryPublishAsync(UnsentMessage message)
