@@ -9,6 +9,7 @@ from manual import example
 from settings import EDITION, IN_SID, TOP
 
 FRAMEWORKS = "docs/start/frameworks.md"
+PRODUCTION = "docs/start/production.md"
 
 on_both_editions = pytest.mark.parametrize("edition", sorted({"portable", EDITION}))
 
@@ -49,10 +50,10 @@ def without_imports(block):
 def form_sql(form):
     """Returns the manual's migration for that form, with the consumer inventory."""
     if form == "extension":
-        return example(FRAMEWORKS, "install")
+        return example(PRODUCTION, "install")
     file = {"portable": "portable/idem_inbox.sql", "starter": "examples/starter/inbox.sql"}[form]
     return re.sub(r"(?m)^-- the text of .*", lambda _: (TOP / file).read_text(),
-                  example(FRAMEWORKS, f"install-{form}"))
+                  example(PRODUCTION, f"install-{form}"))
 
 
 def migration(edition):

@@ -7,7 +7,7 @@ from contextlib import closing
 import applications
 import pytest
 from databases import administer, connect
-from guides import FRAMEWORKS, form_sql
+from guides import PRODUCTION, form_sql
 from managed import hand_over
 from manual import example
 from programs import needs_dotnet
@@ -36,7 +36,7 @@ def test_a_page_has_the_common_headings_and_rules_in_order(page):
 
 def test_the_starters_grants_are_those_in_its_header():
     header = re.findall(r"(?m)^-- +(GRANT .*)", (TOP / "examples/starter/inbox.sql").read_text())
-    assert example(FRAMEWORKS, "grant-starter").splitlines() == header
+    assert example(PRODUCTION, "grant-starter").splitlines() == header
 
 
 class Shop:
@@ -74,10 +74,10 @@ class Shop:
 
     def admit_the_application(self):
         self.execute("postgres", "CREATE ROLE app LOGIN")
-        self.execute(self.app, example("docs/start/production.md", "timeouts"))
+        self.execute(self.app, example(PRODUCTION, "timeouts"))
         self.execute(self.owner, 'GRANT SELECT, INSERT, UPDATE ON stock, "Reservation" TO app')
         self.execute(self.installer,
-                     example(FRAMEWORKS, "grant-starter" if self.form == "starter" else "grant"))
+                     example(PRODUCTION, "grant-starter" if self.form == "starter" else "application"))
 
     def has_inbox(self):
         return self.database.value("SELECT to_regnamespace('inbox') IS NOT NULL")
@@ -111,7 +111,6 @@ def test_a_page_leads_from_the_migration_to_a_tested_consumer(name, shop):
 
     if shop.form == "extension":
         shop.execute("postgres", shop.sql)
-        shop.execute("postgres", example(FRAMEWORKS, "worker"))
         shop.run(shop.owner, application.up)
         refusal = shop.run(shop.owner, application.down, must_succeed=False)
         assert "must be owner of schema" in refusal

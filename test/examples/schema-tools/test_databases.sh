@@ -80,6 +80,6 @@ test_django()
 
 prepare_roles()
 {
-    sql "CREATE ROLE app LOGIN CREATEDB"
+    sql "CREATE ROLE shop; CREATE ROLE app LOGIN CREATEDB"
     { example template; example template-inbox; } | psql -Xq -v ON_ERROR_STOP=1 &>/dev/null
 }

@@ -86,7 +86,7 @@ async function install() {
   await administrator.end();
 
   const edition = readFileSync(`${__dirname}/../../../portable/idem_inbox.sql`, 'utf8');
-  await owner.query(example('docs/start/frameworks.md', 'install-portable').replace(/^-- the text of .*/m, () => edition));
+  await owner.query(example('docs/start/production.md', 'install-portable').replace(/^-- the text of .*/m, () => edition));
   await owner.query(example('docs/start/production.md', 'application'));
   await owner.query("CREATE TABLE stock AS SELECT 'Dune' AS title, 0 AS reserved");
   await owner.query(example(PAGE, 'function') + example(PAGE, 'maintenance'));

@@ -10,7 +10,7 @@ from pathlib import Path
 TOP = Path(__file__).resolve().parents[3]
 PAGE = (TOP / "docs/start/frameworks.md").read_text(encoding="utf-8")
 MIGRATION = subprocess.check_output(
-    [TOP / "test/support/example", "docs/start/frameworks.md", "install-portable"], text=True)
+    [TOP / "test/support/example", "docs/start/production.md", "install-portable"], text=True)
 PREFIX, SUFFIX = MIGRATION.split("-- the text of idem_inbox.sql\n")
 SQL = PREFIX + (TOP / "portable/idem_inbox.sql").read_text(encoding="utf-8") + SUFFIX
 RECIPES = dict(re.findall(r"^\| (Alembic|Django|knex) \| `(.*?)`", PAGE, re.MULTILINE))

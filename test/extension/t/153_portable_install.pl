@@ -62,7 +62,7 @@ $first->query_safe('COMMIT');
 $first->quit;
 ok($second->finish, 'an installation waits for a concurrent one, and then succeeds') or diag $output;
 
-my ($before, $after) = split /^-- the text .*\n/m, example('docs/start/frameworks.md', 'install-portable');
+my ($before, $after) = split /^-- the text .*\n/m, example('docs/start/production.md', 'install-portable');
 $node->safe_psql('postgres', 'CREATE DATABASE migrated');
 is( $node->safe_psql('migrated', "$before $script $after
 		SELECT pronamespace::regnamespace FROM pg_proc WHERE proname = 'idem_version'"),
@@ -120,7 +120,7 @@ is( $node->safe_psql('declared', "BEGIN; SET LOCAL idem.schema = inbox; $uninsta
 		SELECT public.idem_claim('m', 'inventory')"),
 	"public\n$defaults\nduplicate", 'both hints leave one inbox, with its records, and no setting');
 
-is( $node->safe_psql('declared', 'DROP EXTENSION idem_inbox;' . example('docs/start/frameworks.md', 'install') .
+is( $node->safe_psql('declared', 'DROP EXTENSION idem_inbox;' . example('docs/start/production.md', 'install') .
 		"$down SELECT count(*) FROM pg_proc WHERE proname ~ '^_?idem_'") =~ s/\s//gr,
 	'0', 'and removes the extension too');
 

@@ -63,7 +63,7 @@ foreach my $installer (qw(root master shop))
 	$node->safe_psql('postgres', "CREATE DATABASE $database OWNER shop");
 	$edition eq 'extension'
 	  ? as($installer, q{CREATE SCHEMA inbox; CREATE EXTENSION idem_inbox SCHEMA inbox; SELECT inbox.idem_setup('{inventory}')})
-	  : shell_as($installer, IdemPortable::path('.'), example('docs/start/production.md', 'portable'));
+	  : as($installer, example('docs/start/production.md', 'install-portable') =~ s/^-- the text of .*/IdemPortable::script()/mer);
 	as($installer, example('docs/start/production.md', 'application'));
 	as('app', q{SELECT inbox.idem_setup('{web}'); SELECT inbox.idem_claim('old', 'web'), inbox.idem_complete()});
 

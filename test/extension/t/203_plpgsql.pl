@@ -29,22 +29,22 @@ sub as
 # The form's SQL, and the access for app.
 sub install_form
 {
-	my $grant = example('docs/start/frameworks.md', 'grant');
+	my $grant = example('docs/start/production.md', 'application');
 	my $starter = starter_script();
 	my $portable = IdemPortable::script();
 
 	if ($form eq 'extension')
 	{
-		as('root', example('docs/start/frameworks.md', 'install') . $grant);
+		as('root', example('docs/start/production.md', 'install') . $grant);
 	}
 	elsif ($form eq 'portable')
 	{
-		as('shop', example('docs/start/frameworks.md', 'install-portable') =~ s/^-- the text of .*/$portable/mr . $grant);
+		as('shop', example('docs/start/production.md', 'install-portable') =~ s/^-- the text of .*/$portable/mr . $grant);
 	}
 	else
 	{
-		as('shop', example('docs/start/frameworks.md', 'install-starter') =~ s/^-- the text of .*/$starter/mr
-			  . example('docs/start/frameworks.md', 'grant-starter'));
+		as('shop', example('docs/start/production.md', 'install-starter') =~ s/^-- the text of .*/$starter/mr
+			  . example('docs/start/production.md', 'grant-starter'));
 	}
 	return;
 }

@@ -62,15 +62,19 @@ def query(page, start):
     return re.search(rf"{start}\n(.*?)(```|  metrics:)", (TOP / page).read_text(), re.S)[1]
 
 
-def checklist(name):
-    return query("docs/start/production.md", f"psql name={name}").replace("inbox.", "")
+def example(page, name):
+    return query(f"docs/{page}.md", f"psql name={name}").replace("inbox.", "")
+
+
+ATTENTION = example("operations/failures", "attention")
+HEALTH = example("start/production", "check")
 
 
 def alarms(world):
     """What the checklist's two queries return, and the metrics that the alerts compare."""
     metrics = query("monitoring/queries.yaml", r"\nidem_inbox_attention:\n  query: \|")
-    return {*(row[0] for row in world.sql(checklist("attention"))),
-            *(row[0] for row in world.sql(checklist("check")) if row[0] == "retries"),
+    return {*(row[0] for row in world.sql(ATTENTION)),
+            *(row[0] for row in world.sql(HEALTH) if row[0] == "retries"),
             *(name for name, in world.sql(f"""
                 SELECT name FROM ({metrics}) m, LATERAL (VALUES
                     ('IdemInboxAttention', records > retrying OR reason = 'unsent'),
@@ -265,7 +269,7 @@ def test_an_operator_is_needed_only_if_no_repetition_will_come(world):
     expect(alarms(world), {"unsent", "IdemInboxAttention"}, "after an hour, as for any message")
     try_again(world, provider, 22 * HOUR)
     expect(alarms(world), needs_operator | {"unsent"}, "after the window")
-    require(all("HTTP 503" in str(row) for row in world.sql(checklist("attention"))),
+    require(all("HTTP 503" in str(row) for row in world.sql(ATTENTION)),
             "the checklist's query does not show the provider's error")
     settle_as_suggested()
     expect((alarms(world), world.backlog("unsent"), provider.sent), (set(), 0, []))
