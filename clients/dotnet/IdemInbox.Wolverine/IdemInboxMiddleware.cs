@@ -2,10 +2,7 @@ using System.ComponentModel;
 using System.Diagnostics.CodeAnalysis;
 using System.Runtime.CompilerServices;
 using Microsoft.EntityFrameworkCore;
-using Microsoft.EntityFrameworkCore.Infrastructure;
-using Microsoft.Extensions.Logging;
 using Wolverine;
-using Wolverine.Attributes;
 using Wolverine.Runtime;
 
 namespace IdemInbox;
@@ -23,11 +20,6 @@ public static class IdemInboxMiddleware<TContext> where TContext : DbContext
     /// <summary>Begins the transaction and claims. Stops at a duplicate, and throws for any other refusal.</summary>
     public static Task<HandlerContinuation> BeforeAsync(TContext database, MessageContext context, CancellationToken cancellation) =>
         Enter(database, context.Envelope!, context, cancellation);
-
-    /// <summary>For handler code that was generated with version 1.1.</summary>
-    [WolverineIgnore]
-    public static Task<HandlerContinuation> BeforeAsync(TContext database, Envelope envelope, CancellationToken cancellation) =>
-        Enter(database, envelope, null, cancellation);
 
     /// <summary>Saves the changes and commits, unless Wolverine's EF Core middleware is about to.</summary>
     public static Task AfterAsync(TContext database, CancellationToken cancellation) => ScopeOf(database).FinishAsync(cancellation);
@@ -51,7 +43,7 @@ public static class IdemInboxMiddleware<TContext> where TContext : DbContext
 
     // Not async, or the handler would see neither the new value of Current nor the scope's listener.
     private static Task<HandlerContinuation> Enter(
-        TContext database, Envelope envelope, MessageContext? context, CancellationToken cancellation)
+        TContext database, Envelope envelope, MessageContext context, CancellationToken cancellation)
     {
         var scope = new HandlerScope(database, context);
         var caller = envelope.Destination == null ? Current.Value : null;
@@ -82,15 +74,14 @@ public static class IdemInboxMiddleware<TContext> where TContext : DbContext
         ? scope : throw new InvalidOperationException("BeforeAsync() was not called with this DbContext.");
 
     // Null for a message from this process, which no broker redelivers.
-    private static Claim? ClaimOf(TContext database, Envelope envelope, MessageContext? context)
+    private static Claim? ClaimOf(TContext database, Envelope envelope, MessageContext context)
     {
         if (envelope.Destination is null or { Scheme: "local" })
             return null;
         if (envelope.Id == Guid.Empty)
             throw new InvalidDataException("The message has no id.");
         var options = InboxOfDbContext.OptionsOf(database);
-        var log = context?.Runtime.Logger ?? database.GetService<ILoggerFactory>().CreateLogger(nameof(IdemInbox));
-        var consumer = BusConsumers.Of(options).NameOf(envelope.Destination, log);
+        var consumer = BusConsumers.Of(options).NameOf(envelope.Destination, context.Runtime.Logger);
         return new(envelope.Id, consumer, Convert.ToBase64String(envelope.Data!)) { Schema = options?.Schema };
     }
 }

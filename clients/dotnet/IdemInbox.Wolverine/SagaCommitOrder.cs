@@ -23,8 +23,8 @@ internal sealed class SagaCommitOrder(Type middleware) : IHandlerPolicy
     private readonly List<(Type Message, Type Saga, Type Id)> starts = [];
 
     // The tables of Wolverine's storage into which the current message may have inserted a saga.
-    public static IEnumerable<(string Schema, string Name)> TablesOfNewSagas(MessageContext? messages) => messages == null ? []
-        : messages.Runtime.Options.Policies.OfType<SagaCommitOrder>().SelectMany(policy => policy.starts)
+    public static IEnumerable<(string Schema, string Name)> TablesOfNewSagas(MessageContext messages) =>
+        messages.Runtime.Options.Policies.OfType<SagaCommitOrder>().SelectMany(policy => policy.starts)
             .Where(start => start.Message.IsInstanceOfType(messages.Envelope?.Message))
             .Select(start => WolverineInternals.SagaTableIn(messages.Storage, start.Saga, start.Id)).OfType<(string, string)>();
 

@@ -9,7 +9,6 @@ using Microsoft.EntityFrameworkCore.Migrations;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Diagnostics.HealthChecks;
 using Microsoft.Extensions.Hosting;
-using Wolverine;
 
 namespace Packages;
 
@@ -134,20 +133,6 @@ public abstract class ClientTests(Edition edition) : EditionTests(edition)
         var claim = new Claim(1, Name) { Schema = Name };
         Assert.Equal(Outcome.Busy, await Client.ProcessAsync(claim, connection => Reserve(connection, 1)));
         Assert.Equal(Outcome.Busy, await Client.ProcessAtOnceAsync(claim, [new(Edition.Insert(Name, 1))]));
-        Assert.Empty(await Orders());
-    }
-
-    [Fact]
-    public async Task Wolverine_saves_nothing_after_the_handler_rolls_back()
-    {
-        await using var services = Server.AddTo(new ServiceCollection(), retries: false).BuildServiceProvider();
-        var context = services.GetRequiredService<BookstoreContext>();
-        var envelope = new Envelope { Id = Guid.NewGuid(), Destination = new($"rabbitmq://queue/{Name}"), Data = [1] };
-        Assert.Equal(HandlerContinuation.Continue, await IdemInboxMiddleware<DbContext>.BeforeAsync(context, envelope, default));
-        context.Add(new Reservation { Consumer = Name, Title = "Dune" });
-        await context.Database.RollbackTransactionAsync();
-        await Assert.ThrowsAsync<InvalidOperationException>(() => IdemInboxMiddleware<DbContext>.AfterAsync(context, default));
-        await IdemInboxMiddleware<DbContext>.FinallyAsync(context);
         Assert.Empty(await Orders());
     }
 

@@ -87,7 +87,7 @@ public class ConsumerBadDayTests(ExtensionEdition edition) : VerdictsBase(editio
     }
 
     [Fact]
-    public async Task A_retry_that_hangs_is_logged_and_holds_back_no_other()
+    public async Task A_retry_that_hangs_holds_back_no_other()
     {
         await Ask("SELECT idem_fail('hangs', $consumer, '', ''), idem_replay($consumer)");
         await Ask("SELECT idem_fail('healthy', $consumer, '', '')");
@@ -97,7 +97,6 @@ public class ConsumerBadDayTests(ExtensionEdition edition) : VerdictsBase(editio
                 ? Task.Delay(Timeout.Infinite, cancellation) : Reserve(work.Connection, 1),
             options => options.Interval = TimeSpan.FromMilliseconds(100)).RunAsync(stopping.Token);
         await Wait.UntilAsync(async () => await Orders() == "1");
-        Assert.Contains(Logged, line => line.Text.Contains("'hangs': the retry is still running"));
         await stopping.CancelAsync();
         await Assert.ThrowsAnyAsync<OperationCanceledException>(() => running);
     }

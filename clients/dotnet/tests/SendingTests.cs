@@ -107,6 +107,7 @@ public abstract class SendingTests(Edition edition) : EditionTests(edition)
         await Assert.ThrowsAsync<AggregateException>(() => Client.SweepAsync(Name, Publish, TimeSpan.Zero));
         Assert.Equal("good", Published);
         refuses = _ => false;
+        await Server.AskAsync($"SELECT {Edition.Quoted}.idem_age('1 hour')");
         Assert.Equal(blocked.Length, await Client.SweepAsync(Name, Publish, TimeSpan.Zero));
         Assert.Equal("good " + string.Join(' ', blocked), Published);
     }
@@ -123,7 +124,11 @@ public abstract class SendingTests(Edition edition) : EditionTests(edition)
             .AddIdemInbox(options => (options.SweepAfter, options.SweepInterval) = (TimeSpan.Zero, TimeSpan.FromMilliseconds(10)));
         using var host = builder.Build();
         await host.StartAsync();
-        await Wait.UntilAsync(async () => published.Count == 2);
+        await Wait.UntilAsync(async () =>
+        {
+            await Server.AskAsync($"SELECT {Edition.Quoted}.idem_age('5 s')");
+            return published.Count == 2;
+        });
         await host.StopAsync();
         Assert.Equal(["a", "b"], published.Select(message => message.Destination).Order());
     }

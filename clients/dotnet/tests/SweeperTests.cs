@@ -12,7 +12,6 @@ public class SweeperOnPortable(PortableEdition edition) : SweeperTests(edition);
 
 public abstract class SweeperTests(Edition edition) : VerdictsBase(edition), ILogger<IdemInboxClient>
 {
-    // Not zero, which also repeats this process's own failures.
     static readonly TimeSpan Age = TimeSpan.FromMilliseconds(1);
 
     readonly ConcurrentQueue<string> published = [];
@@ -98,6 +97,16 @@ public abstract class SweeperTests(Edition edition) : VerdictsBase(edition), ILo
     }
 
     [Fact]
+    public async Task A_sweep_gives_up_while_the_broker_is_down()
+    {
+        await Strand("hangs", 50);
+        var consumer = Consumer(Throws(new FormatException()), options =>
+            (options.PublishTimeout, options.Publisher) = (TimeSpan.FromMilliseconds(100), (_, token) => Task.Delay(-1, token)));
+        await Assert.ThrowsAsync<AggregateException>(() => consumer.SweepAsync(Age));
+        Assert.InRange((long)(await Unsent("count(error)"))!, 1, 2);
+    }
+
+    [Fact]
     public async Task A_batch_is_limited_in_bytes()
     {
         await Strand("large", 10, 4 << 20);
@@ -114,8 +123,10 @@ public abstract class SweeperTests(Edition edition) : VerdictsBase(edition), ILo
         await Assert.ThrowsAnyAsync<OperationCanceledException>(() => Client.SweepAsync(Name, async (message, cancellation) =>
         {
             if (published.Count == 3)
+            {
                 await stopping.CancelAsync();
-            cancellation.ThrowIfCancellationRequested();
+                await Task.Delay(Timeout.Infinite, cancellation);
+            }
             await Publish(message, cancellation);
         }, Age, stopping.Token));
         Assert.Equal(2L, await Unsent("count(*) FILTER (WHERE error IS NULL)"));

@@ -1,4 +1,4 @@
-// What scenarios.json cannot say about InboxConsumer: the errors of .NET, logs, pauses, hosting and older databases.
+// What scenarios.json cannot say about InboxConsumer: the errors of .NET, logs, pauses and hosting.
 using System.Diagnostics;
 using System.Net;
 using System.Net.Sockets;
@@ -172,12 +172,12 @@ public abstract class VerdictTests(Edition edition) : VerdictsBase(edition)
     {
         await Consumer(Throws(new FormatException())).HandleAsync(Message("a"));
         await Ask("SELECT idem_replay($consumer)");
-        // One process takes the letter on its first connection. Before it claims on its second, another one is done.
+        // One process takes the letter on its second connection. Before it claims on its third, another one is done.
         var (opened, byOther) = (0, 0);
         await using var slow = new NpgsqlDataSourceBuilder($"{Server.Name};Pooling=false").UsePhysicalConnectionInitializer(
             _ => throw new NotSupportedException(), async _ =>
             {
-                if (++opened != 2)
+                if (++opened != 3)
                     return;
                 await Ask("SELECT idem_age('1 hour')");
                 byOther = await Consumer(Reserves).RetryDueAsync();

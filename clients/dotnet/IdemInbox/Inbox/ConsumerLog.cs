@@ -12,7 +12,6 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
     // For the whole process, because an IdemInboxClient keeps no log between its calls.
     private static readonly ConcurrentDictionary<(string Consumer, string Effect), bool> ReportedEffects = [];
 
-    private readonly ConcurrentDictionary<InboxFeature, bool> reported = [];
     private bool hasIgnoredKey;
 
     public static string Explain(Exception error) =>
@@ -27,12 +26,6 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
         var cause = result.Error is { } error ? Explain(error) : $"{result.Outcome}";
         var shown = ErrorText.Printable(id, 200);
         LogVerdict(log, level, consumer, shown, result.Verdict, cause, result.Error);
-    }
-
-    public void Unavailable(InboxFeature feature)
-    {
-        if (reported.TryAdd(feature, true))
-            LogUnavailable(log, consumer, feature.Functions, feature.Consequence);
     }
 
     // The message is still published, since a publisher may perform the effect itself.
@@ -59,12 +52,6 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
             LogKeyIgnored(log, consumer);
     }
 
-    public void Slow(string id, TimeSpan time, int room)
-    {
-        var shown = ErrorText.Printable(id, 200);
-        LogSlow(log, consumer, shown, time, room > 0 ? "go ahead" : "wait for it");
-    }
-
     public void EndedTransaction(string id)
     {
         var shown = ErrorText.Printable(id, 200);
@@ -74,23 +61,18 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
     public void BatchRefused(string reason) => LogBatchRefused(log, consumer, reason);
 
     // For a hosted service, whose unhandled exception would stop the host.
-    public async Task WatchAsync(string job, Func<Task> run, CancellationToken stopping)
-    {
-        try
-        {
-            await run();
-        }
-        catch (Exception error) when (!stopping.IsCancellationRequested)
-        {
-            LogFailure(log, job, consumer, error);
-        }
-    }
-
-    public async Task RepeatAsync(string job, Func<Task> run, TimeSpan interval, CancellationToken stopping)
+    public async Task RepeatSweepAsync(Func<Task> sweep, TimeSpan interval, CancellationToken stopping)
     {
         while (true)
         {
-            await WatchAsync(job, run, stopping);
+            try
+            {
+                await sweep();
+            }
+            catch (Exception error) when (!stopping.IsCancellationRequested)
+            {
+                LogFailure(log, consumer, error);
+            }
             await Task.Delay(interval, stopping);
         }
     }
@@ -107,15 +89,6 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
     [LoggerMessage("Consumer '{Consumer}', message '{MessageId}': {Verdict} ({Cause})")]
     private static partial void LogVerdict(
         ILogger log, LogLevel level, string consumer, string messageId, Verdict verdict, string cause, Exception? error);
-
-    [LoggerMessage(LogLevel.Warning, "Consumer '{Consumer}' cannot call all of {Functions}, so {Consequence}. " +
-        "Check the schema, update the inbox to 1.3, and repeat idem_grant() for this role.")]
-    private static partial void LogUnavailable(ILogger log, string consumer, string functions, string consequence);
-
-    [LoggerMessage(LogLevel.Warning, "Consumer '{Consumer}', message '{MessageId}': " +
-        "the retry is still running after {Time}, and the other retries {Consequence}")]
-    private static partial void LogSlow(
-        ILogger log, string consumer, string messageId, TimeSpan time, string consequence);
 
     [LoggerMessage(LogLevel.Warning,
         "Consumer '{Consumer}' ignores the Key of its messages. Only an InboxRunner keeps them in order.")]
@@ -135,6 +108,6 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
         "Consumer '{Consumer}' now commits each message of a batch separately, because {Reason}")]
     private static partial void LogBatchRefused(ILogger log, string consumer, string reason);
 
-    [LoggerMessage(LogLevel.Warning, "{Job} of {Consumer} failed and will be retried")]
-    private static partial void LogFailure(ILogger log, string job, string consumer, Exception error);
+    [LoggerMessage(LogLevel.Warning, "Publishing the unsent messages of {Consumer} failed and will be retried")]
+    private static partial void LogFailure(ILogger log, string consumer, Exception error);
 }

@@ -81,12 +81,8 @@ public sealed class IdemInboxClient(NpgsqlDataSource database, IOptions<IdemInbo
     /// <inheritdoc cref="Inbox.SweepAsync"/>
     public Task<int> SweepAsync(
         string consumer, UnsentMessagePublisher publish, TimeSpan olderThan, CancellationToken cancellation = default) =>
-        SweepAsync(consumer, publish, olderThan, null, cancellation);
-
-    internal Task<int> SweepAsync(
-        string consumer, UnsentMessagePublisher publish, TimeSpan olderThan, ConsumerLog? log, CancellationToken cancellation) =>
-        Inbox.SweepWithinAsync(database, consumer, (log ?? LogOf(consumer)).WarnOfEffects(publish), olderThan, schema,
-            publishTimeout, log, cancellation);
+        Inbox.SweepWithAsync(database, consumer,
+            new() { Publisher = publish, SweepAfter = olderThan, Schema = schema, PublishTimeout = publishTimeout }, cancellation);
 
     private ConsumerLog LogOf(string consumer) => new(Logger, consumer);
 

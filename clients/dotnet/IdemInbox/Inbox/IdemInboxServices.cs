@@ -38,7 +38,7 @@ public sealed class IdemInboxOptions
     public TimeSpan SweepAfter { get; set; } = TimeSpan.FromMinutes(1);
 
     /// <summary>How long to wait for a broker's confirmation. The default is 30 seconds.</summary>
-    public TimeSpan PublishTimeout { get; set; } = OutboxSweep.DefaultTimeout;
+    public TimeSpan PublishTimeout { get; set; } = Publishing.DefaultTimeout;
 }
 
 /// <summary>Registers the inbox's services, which use the container's NpgsqlDataSource.</summary>

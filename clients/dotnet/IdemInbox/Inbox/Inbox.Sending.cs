@@ -36,13 +36,12 @@ public static partial class Inbox
     public static Task<int> SweepAsync(
         this NpgsqlDataSource database, string consumer, UnsentMessagePublisher publish, TimeSpan olderThan,
         string? schema = null, CancellationToken cancellation = default) =>
-        SweepWithinAsync(database, consumer, publish, olderThan, schema, OutboxSweep.DefaultTimeout, null, cancellation);
+        SweepWithAsync(database, consumer, new() { Publisher = publish, SweepAfter = olderThan, Schema = schema }, cancellation);
 
-    internal static async Task<int> SweepWithinAsync(
-        NpgsqlDataSource database, string consumer, UnsentMessagePublisher publish, TimeSpan olderThan, string? schema,
-        TimeSpan timeout, ConsumerLog? log, CancellationToken cancellation)
+    internal static async Task<int> SweepWithAsync(
+        NpgsqlDataSource database, string consumer, InboxConsumerOptions options, CancellationToken cancellation)
     {
-        await using var connection = await ClaimTransaction.OpenAsync(database, cancellation);
-        return await new OutboxSweep(new HeldConnection(connection), consumer, schema, publish, timeout, cancellation).RunAsync(olderThan, log);
+        ClaimTransaction.RefuseScope(database);
+        return await OwnLoopWork.SweepAsync(new DataSourceDriver(database, InboxRelay.NoHandler, null), consumer, options, cancellation);
     }
 }

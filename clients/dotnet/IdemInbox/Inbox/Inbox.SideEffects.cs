@@ -64,6 +64,7 @@ public static partial class Inbox
     {
         using var outside = new TransactionScope(TransactionScopeOption.Suppress, TransactionScopeAsyncFlowOption.Enabled);
         await using var connection = await database.OpenConnectionAsync(cancellation);
+        await Installation.CheckOnceAsync(connection, claim, Needs.Nothing, cancellation);
         await using var command = connection.Command(
             sql, [Sql.Id(claim.MessageId), Sql.Text(claim.Consumer), .. more], claim.MaxWait);
         await using var reader = await command.ExecuteReaderAsync(cancellation);

@@ -33,7 +33,6 @@ public static partial class Inbox
 
     /// <summary>
     /// Claims, runs the commands and commits in one round trip. A mismatch is not recorded in idem_attention.
-    /// With idem_inbox.require_finish, make <c>SELECT inbox.idem_complete()</c> the last command, with your inbox's schema.
     /// </summary>
     /// <exception cref="InvalidOperationException">In a TransactionScope.</exception>
     public static Task<Outcome> ProcessAtOnceAsync(

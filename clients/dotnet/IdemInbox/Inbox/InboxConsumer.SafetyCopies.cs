@@ -45,10 +45,7 @@ public sealed partial class InboxConsumer
     private async Task KeepCopyAsync(
         PendingMessage pending, Exception error, CancellationToken cancellation)
     {
-        var available = await database.UseAsync(async connection =>
-            await InboxFeature.Receiving.IsAvailableAsync(connection, options.Schema, cancellation),
-            cancellation);
-        if (!available || !await letters.ReceiveAsync(pending, CopyDelay, cancellation))
+        if (!await letters.ReceiveAsync(pending, CopyDelay, cancellation))
             return;
         var retries = Copied.Add((Name, pending.Message.Id)).Times;
         var deliveries = pending.Message.Headers.GetValueOrDefault("x-delivery-count");

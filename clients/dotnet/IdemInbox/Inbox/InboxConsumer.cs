@@ -18,6 +18,7 @@ public sealed partial class InboxConsumer
 
     private readonly IDriver database;
     private readonly InboxConsumerOptions options;
+    private readonly ILogger logger;
     private readonly ConsumerLog log;
     private readonly LetterStore letters;
     private int failedCalls;
@@ -38,8 +39,9 @@ public sealed partial class InboxConsumer
     {
         ArgumentNullException.ThrowIfNull(name);
         ArgumentNullException.ThrowIfNull(logger);
-        (this.database, Name, this.options, log) = (database, name, options.Validated(name), new(logger, name));
-        letters = new(new UntimedTransactions(database), name, options.Schema, CanRetryAsync);
+        (this.database, Name, this.options) = (database, name, options.Validated(name));
+        (this.logger, log) = (logger, new(logger, name));
+        letters = new(new UntimedTransactions(database), name, options.Schema);
     }
 
     /// <summary>The subscriber's name.</summary>
@@ -53,7 +55,7 @@ public sealed partial class InboxConsumer
     /// HTTP 408, 429 or 502 to 504, leads to Retry until RetryFor has passed. Once the handler has otherwise used
     /// up its Attempts, the message is Dead, and <see cref="RunAsync"/> retries it later.
     /// </remarks>
-    /// <exception cref="InvalidOperationException">In a TransactionScope, or the handler committed.</exception>
+    /// <exception cref="InvalidOperationException">In a TransactionScope, the inbox is older than 1.16, or the handler committed.</exception>
     public async Task<InboxResult> HandleAsync(ConsumedMessage message, CancellationToken cancellation = default) =>
         (await HandleBatchAsync([message], cancellation))[0];
 
@@ -89,20 +91,43 @@ public sealed partial class InboxConsumer
         return results;
     }
 
+    /// <summary>
+    /// Retries due dead letters, up to five at once, and sweeps if there is a publisher, until it is cancelled.
+    /// Errors are logged. AddIdemInboxConsumer() runs this in a hosted service. Any number of processes may do so.
+    /// </summary>
+    /// <exception cref="InvalidOperationException">The inbox is older than 1.16.</exception>
+    public Task RunAsync(CancellationToken cancellation)
+    {
+        RefuseAmbientTransaction();
+        return OwnLoopWork.RunAsync(database, Name, logger, options, cancellation);
+    }
+
+    /// <summary>Gives each dead letter that is due one try with the handler.</summary>
+    /// <param name="limit">Takes at most this many.</param>
+    /// <param name="cancellation">A letter that was taken and not tried is due again.</param>
+    /// <returns>How many were processed.</returns>
+    public async Task<int> RetryDueAsync(int limit = 100, CancellationToken cancellation = default)
+    {
+        ArgumentOutOfRangeException.ThrowIfNegative(limit);
+        RefuseAmbientTransaction();
+        return await OwnLoopWork.RetryDueAsync(database, Name, logger, options, limit, cancellation);
+    }
+
+    /// <summary>Publishes the due messages that have been unsent for that long, and returns their number.</summary>
+    /// <exception cref="AggregateException">Some could not be published, and stay stored.</exception>
+    public Task<int> SweepAsync(TimeSpan olderThan, CancellationToken cancellation = default)
+    {
+        RefuseAmbientTransaction();
+        if (options.Publisher == null)
+            throw new InvalidOperationException("The consumer has no Publisher.");
+        return OwnLoopWork.SweepAsync(database, Name, options with { SweepAfter = olderThan }, cancellation);
+    }
+
     // Ack would not mean committed.
     private static void RefuseAmbientTransaction()
     {
         if (Transaction.Current != null)
             throw new InvalidOperationException("An InboxConsumer commits its own transactions and cannot run inside a TransactionScope.");
-    }
-
-    private async ValueTask<bool> CanRetryAsync(
-        NpgsqlConnection connection, CancellationToken cancellation)
-    {
-        if (await InboxFeature.Retrying.IsAvailableAsync(connection, options.Schema, cancellation))
-            return true;
-        log.Unavailable(InboxFeature.Retrying);
-        return false;
     }
 
     private async Task DecideAsync(PendingMessage[] run, CancellationToken cancellation)
@@ -197,7 +222,7 @@ public sealed partial class InboxConsumer
                     trace.SkipCounting();
                     return refusal;
                 }
-                catch (Exception error) when (!cancellation.IsCancellationRequested)
+                catch (Exception error) when (error is not OldInboxException && !cancellation.IsCancellationRequested)
                 {
                     trace.Fail(error);
                     if (!error.IsConflict() || conflicts > ConflictRetries)
@@ -214,6 +239,8 @@ public sealed partial class InboxConsumer
     private async Task<IClaim?> WorkAsync(
         NpgsqlConnection connection, PendingMessage[] run, Func<PendingMessage, Task> handle, CancellationToken cancellation)
     {
+        var needs = options.Publisher == null ? Needs.Messages : Needs.Messages | Needs.Outbox;
+        await Installation.CheckOnceAsync(connection, run[0], needs, cancellation);
         var outcomes = await PendingMessage.ClaimAsync(connection, run, cancellation);
         for (var i = 0; i < run.Length; i++)
             run[i].Outcome = outcomes[i];

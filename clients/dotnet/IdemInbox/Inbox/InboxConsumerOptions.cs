@@ -53,7 +53,7 @@ public sealed record InboxConsumerOptions
     public TimeSpan SweepAfter { get; set; } = TimeSpan.FromMinutes(1);
 
     /// <inheritdoc cref="IdemInboxOptions.PublishTimeout"/>
-    public TimeSpan PublishTimeout { get; set; } = OutboxSweep.DefaultTimeout;
+    public TimeSpan PublishTimeout { get; set; } = Publishing.DefaultTimeout;
 
     /// <summary>
     /// Lets a handler leave unsaved changes in another DbContext than the one that the consumer is registered with.

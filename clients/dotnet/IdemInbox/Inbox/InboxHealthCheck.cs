@@ -9,7 +9,7 @@ namespace IdemInbox;
 public sealed class InboxHealthCheck(NpgsqlDataSource database, IOptions<IdemInboxOptions>? options = null) : IHealthCheck
 {
     /// <inheritdoc/>
-    [SuppressMessage("Naming", "CA1725", Justification = "The parameter name was released in 1.0.")]
+    [SuppressMessage("Naming", "CA1725", Justification = "All public methods name their token so.")]
     public async Task<HealthCheckResult> CheckHealthAsync(
         HealthCheckContext context, CancellationToken cancellation = default)
     {

@@ -43,13 +43,10 @@ internal sealed partial class MaintenanceService(
     protected override Task ExecuteAsync(CancellationToken stoppingToken) =>
         Task.Run(() => ServeAllAsync(stoppingToken), stoppingToken);
 
-    // Returns null for the search path, where an inbox of any version will do.
-    private static async Task<string?> FindSchemaAsync(NpgsqlConnection connection, CancellationToken cancellation)
+    private static async Task<string> FindSchemaAsync(NpgsqlConnection connection, CancellationToken cancellation)
     {
-        if (await connection.ScalarAsync("SELECT to_regprocedure('idem_maintain()') IS NOT NULL", [], cancellation) is true)
-            return null;
-        var (schema, refusal) = await InboxSearch.FindAsync(connection, null, cancellation);
-        return schema ?? throw new InvalidOperationException($"Maintenance cannot run: {refusal}");
+        var (inbox, refusal) = await Installation.FindAsync(connection, null, Needs.Nothing, "Maintenance cannot run", cancellation);
+        return inbox?.Schema ?? throw new InvalidOperationException(refusal);
     }
 
     [LoggerMessage(LogLevel.Warning, "idem_maintain() failed and will be retried")]

@@ -43,7 +43,7 @@ public sealed class ConsumedMessage
 
     /// <summary>
     /// A runner lets the messages of one key take effect in the order in which it was given them.
-    /// Null or empty means unordered. Needs idem_inbox 1.5.
+    /// Null or empty means unordered.
     /// </summary>
     [JsonIgnore]
     public string? Key { get; init => field = KeyOf(value); }

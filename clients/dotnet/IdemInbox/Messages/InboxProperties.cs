@@ -45,7 +45,7 @@ public sealed record InboxProperties
 
     /// <summary>
     /// For an outgoing message: a sender's messages with the same key leave in order. It has 1 to 1024
-    /// bytes, and needs idem_inbox 1.6 and a runner or a relay.
+    /// bytes, and needs a runner or a relay.
     /// </summary>
     public string? OrderingKey { get; init; }
 
@@ -58,7 +58,7 @@ public sealed record InboxProperties
     /// <summary>
     /// For sending from a handler: tells the message from what else the handler sends to that destination.
     /// Its id, and an effect's idempotency key, are then the same whenever the incoming message is
-    /// processed. It has 1 to 1024 bytes, and needs idem_inbox 1.9. A publisher does not get it.
+    /// processed. It has 1 to 1024 bytes. A publisher does not get it.
     /// </summary>
     public string? IdName { get; init; }
 }

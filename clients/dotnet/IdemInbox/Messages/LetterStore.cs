@@ -4,11 +4,8 @@ using Npgsql;
 
 namespace IdemInbox;
 
-// Stores a consumer's messages for later tries, and takes those that are due. canRetry tells
-// whether the inbox has idem_fail() and its relatives.
-internal sealed class LetterStore(
-    ITransactions transactions, string consumer, string? schema,
-    Func<NpgsqlConnection, CancellationToken, ValueTask<bool>> canRetry)
+// Stores a consumer's messages for later tries, and takes those that are due.
+internal sealed class LetterStore(ITransactions transactions, string consumer, string? schema)
 {
     // How all packages pass a body to the functions that take a JSON payload. The subquery frees its
     // intermediate copies before the call, and the setting keeps the inbox's own statements from
@@ -144,13 +141,6 @@ internal sealed class LetterStore(
             [Sql.Value(ids), Sql.Text(consumer), Sql.Text(key)], token) is int first
                 ? first - 1 : ids.Length, cancellation);
 
-    // One at a time, so that a letter that is slow or kills the process costs no other letter a try.
-    public Task<Letter?> TakeNextAsync(CancellationToken cancellation) =>
-        transactions.CommitAsync(async (connection, token) => await canRetry(connection, token)
-            ? (await Letter.ReadAsync(connection, $"{prefix}idem_retry_take($1, 1)",
-                [Sql.Text(consumer)], token)).SingleOrDefault()
-            : null, cancellation);
-
     public Task<List<Letter>> TakeAsync(
         int count, TimeSpan lease, int maxUnreported, CancellationToken cancellation) =>
         transactions.CommitAsync((connection, token) => Letter.ReadAsync(
@@ -187,7 +177,7 @@ internal sealed class LetterStore(
             await using var batch = connection.CreateBatch();
             if (!waitsForLocks)
                 batch.Add("SET LOCAL lock_timeout = '100ms'");
-            // Without a fingerprint, idem_receive() would compare the bodies. An inbox before 1.9 still does.
+            // Without a fingerprint, idem_receive() would compare the bodies.
             if (pending.IgnoresContent)
                 batch.Add("SET LOCAL idem.ignore_content = on");
             var (content, more) = ContentOf(pending, body: "$3", next: "$6");
@@ -221,13 +211,10 @@ internal sealed class LetterStore(
         return stored;
     }
 
-    // Null if the inbox cannot retry.
     private Task<bool?> FailAsync(
         PendingMessage pending, string reason, Exception? error, CancellationToken cancellation) =>
         SettleAsync<bool?>(async (connection, token) =>
         {
-            if (!await canRetry(connection, token))
-                return null;
             var (content, more) = ContentOf(pending, body: "$4", next: "$7");
             var stored = await connection.ScalarAsync(
                 $"SELECT {prefix}idem_fail($1, $2, $3, $4, $5, {pending.Fingerprint(content)}, $6)",

@@ -65,7 +65,7 @@ public sealed class ClaimOutbox
         CancellationToken cancellation = default) =>
         StoreAsync(destination, StrictUtf8.GetBytes(body), headers, properties, cancellation);
 
-    /// <summary>Like SendAsync, with a NULL body; see <see cref="UnsentMessage.HasBody"/>. Needs idem_inbox 1.3.</summary>
+    /// <summary>Like SendAsync, with a NULL body; see <see cref="UnsentMessage.HasBody"/>.</summary>
     public Task<Guid> SendWithoutBodyAsync(string destination, string? headers = null, CancellationToken cancellation = default) =>
         StoreAsync(destination, null, headers, null, cancellation);
 
@@ -118,14 +118,6 @@ public sealed class ClaimOutbox
             Sql.Id(claim.MessageId), Sql.Text(claim.Consumer),
         ];
         var id = await CallSendAsync(parameters, hasKey, cancellation);
-        // An older inbox ignores the name, and makes a random id, which has version 7.
-        if (properties?.IdName != null && id.Version != 8)
-        {
-            // The handler may catch the error and commit.
-            await connection.CallAsClaimantAsync(
-                $"{Sql.Prefix(claim.Schema)}idem_sent($1)", [Sql.Value(new[] { id })], cancellation);
-            throw new InvalidOperationException($"The property IdName needs version 1.9 of the inbox. {InboxSearch.Update}");
-        }
         if (hasKey && !isEffect)
             Handler?.CheckTaker(destination);
         Handler?.Sent?.Add(OutgoingHeaders.Decode(

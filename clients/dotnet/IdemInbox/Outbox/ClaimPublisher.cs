@@ -13,10 +13,7 @@ internal sealed class ClaimPublisher(
     {
         try
         {
-            var canMark = await transactions.UseAsync(async (connection, token) =>
-                await InboxFeature.Sending.IsAvailableAsync(connection, schema, token),
-                CancellationToken.None);
-            return canMark && await UnsentMessage.FailAsync(transactions, schema, id, error);
+            return await UnsentMessage.FailAsync(transactions, schema, id, error);
         }
         catch (Exception failure) when (failure is NpgsqlException or InvalidOperationException)
         {
@@ -65,6 +62,8 @@ internal sealed class ClaimPublisher(
 
 internal static class Publishing
 {
+    public static readonly TimeSpan DefaultTimeout = TimeSpan.FromSeconds(30);
+
     public static Task<Exception?> PublishAsync(
         this IDriver database, IClaim claim, UnsentMessagePublisher publish,
         CancellationToken cancellation) =>

@@ -28,8 +28,8 @@ internal sealed class ConcurrencyLimit
     // The last take had no serial message.
     private bool expectsKeys;
 
-    // effect: null for the publisher, or on an inbox without leases, for everything.
-    public ConcurrencyLimit(string? effect, InboxRunnerOptions options, Destinations destinations, bool isRelay, bool hasLeases)
+    // effect: null for the publisher.
+    public ConcurrencyLimit(string? effect, InboxRunnerOptions options, Destinations destinations, bool isRelay)
     {
         (Effect, this.destinations) = (effect, destinations);
         Shared = effect == null ? null : EffectLimit.Of(options.Effects![effect]);
@@ -37,9 +37,7 @@ internal sealed class ConcurrencyLimit
         // A runner without effects gives its publisher the unkeyed messages strictly one at a time.
         SerialTimeout = isRelay || options.Effects != null ? TimeSpan.FromMilliseconds(500) : null;
 
-        if (!hasLeases)     // nothing is renewed, so no message may wait for long
-            (free, hasSerialCalls) = (SerialTimeout != null ? MostSerial : 1, true);
-        else if (effect != null)
+        if (effect != null)
             (free, hasSerialCalls) = Shared != null ? (Shared.Concurrency, false) : (MostSerial, true);
         else if ((options.PublishConcurrency ?? destinations.Broker?.Concurrency) is { } concurrency)
             (free, hasSerialCalls) = (concurrency, false);

@@ -39,7 +39,6 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
 
     private long? measuredAt;
     private long drainedAt, takenAt;
-    private bool hasLeases;
     private volatile bool isBusy;
 
     private enum Ending
@@ -58,6 +57,8 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
 
     public long TakenAt => Volatile.Read(ref takenAt);
 
+    private bool IsOneSweep => options.Host == ServiceHost.OwnCall;
+
     private bool HasTime => service.Deadlines.Allow(LongestWork);
 
     private bool IsStopping => lifetime.Stopping.IsCancellationRequested;
@@ -68,14 +69,13 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
             alarm.Release();
     }
 
-    // Ends when the runner is stopping, and nothing is left to record.
+    // Ends when the runner is stopping, and nothing is left to record. A single sweep also ends once nothing is due.
     public async Task RunAsync()
     {
         using var cutOff = new CancellationTokenSource();
         using var stopping = lifetime.Stopping.Register(Wake);
         using var aborting = lifetime.Aborting.Register(() => cutOff.CancelAfter(TimeToGiveBack));
-        hasLeases = service.Inbox.HasLeases;
-        ILeaseStore store = hasLeases ? new LeaseStore(service) : new OlderLeaseStore(service);
+        var store = new LeaseStore(service);
         for (var round = new Round(); ;)
         {
             // An outcome that an outage has left unrecorded waits for the next call too.
@@ -89,7 +89,7 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
             AddLimits();
             round.Takes = mayTake ? ReserveTakes() : [];
             round.Renewing = [.. held.Keys.Where(lease => !lease.IsLost && lease.SinceRenewal > Lease.RenewalInterval)];
-            round.MeasuresAge = hasLeases && limits.Count > 0 && mayBegin && !IsWithin(AgeInterval, measuredAt);
+            round.MeasuresAge = limits.Count > 0 && mayBegin && !IsWithin(AgeInterval, measuredAt);
 
             // An outcome stays in the round until that has committed, so an outage repeats nothing.
             var askedAt = Stopwatch.GetTimestamp();
@@ -101,7 +101,7 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
             else if (lifetime.Aborting.IsCancellationRequested)
                 return;
             isBusy = held.Count > 0 || round.HasOutcomes;
-            if (IsStopping && !isBusy)
+            if (IsStopping ? !isBusy : IsOneSweep && DrainedAt == askedAt)
                 return;
             await alarm.WaitAsync(NextPause(hasSucceeded, askedAt), CancellationToken.None);
         }
@@ -110,9 +110,10 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
     private static bool IsWithin(TimeSpan time, long? timestamp) =>
         timestamp != null && Stopwatch.GetElapsedTime(timestamp.Value) < time;
 
-    // An effect whose limits are used up has had no take, but may have no message either.
+    // An effect whose limits are used up has had no take, but may have no message either. A take can also
+    // miss a backlog that has just formed, which matters if no other take follows.
     private async Task<bool> HasMissedNothingAsync(Round round, CancellationToken cancellation) =>
-        round.Takes.Count == limits.Count || await service.HasDueAsync(withLetters: false, cancellation) == false;
+        (round.Takes.Count == limits.Count && !IsOneSweep) || await service.HasDueAsync(withLetters: false, cancellation) == false;
 
     // Once the last message is no longer recent, each pause is twice as long as the last.
     private TimeSpan NextPause(bool hasSucceeded, long askedAt)
@@ -132,29 +133,25 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
     {
         if (!destinations.CanDeliver || limits.Exists(limit => limit.Effect == null))
             return;
-        if (hasLeases && limits.Count == 0)
+        if (limits.Count == 0)
             foreach (var effect in options.Effects?.Keys ?? [])
-                limits.Add(new(effect, options, destinations, isRelay, hasLeases));
-        if (!hasLeases || options.Publisher != null)
-            limits.Add(new(effect: null, options, destinations, isRelay, hasLeases));
+                limits.Add(new(effect, options, destinations, isRelay));
+        if (options.Publisher != null)
+            limits.Add(new(effect: null, options, destinations, isRelay));
     }
 
     private List<Take> ReserveTakes()
     {
         var takes = new List<Take>();
         foreach (var limit in limits)
-        {
-            // An older inbox has one limit for everything, and its effects need no broker.
-            var mustWait = LacksBroker(limit) && (hasLeases || options.Effects == null);
-            if (!mustWait && limit.Reserve(Wake) is > 0 and var count)
+            if (!LacksBroker(limit) && limit.Reserve(Wake) is > 0 and var count)
                 takes.Add(new(limit, count));
-        }
         return takes;
     }
 
     private bool LacksBroker(ConcurrencyLimit limit) => limit.Effect == null && destinations.IsBrokerAway;
 
-    private async Task<bool> TryExchangeAsync(ILeaseStore store, Round round, CancellationToken cancellation)
+    private async Task<bool> TryExchangeAsync(LeaseStore store, Round round, CancellationToken cancellation)
     {
         var askedAt = Stopwatch.GetTimestamp();
         Answer? answer = null;
@@ -162,7 +159,7 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
         {
             answer = await service.Health.WatchPollAsync(this, () => store.ExchangeAsync(round, cancellation));
         }
-        catch (Exception error)
+        catch (Exception error) when (!IsOneSweep)
         {
             if (!lifetime.Aborting.IsCancellationRequested)
                 service.Log.Report(RunnerEvent.WaitingForDatabase, error);
@@ -261,7 +258,7 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
         catch (Exception error)
         {
             var isCutOff = error is OperationCanceledException && lifetime.Aborting.IsCancellationRequested;
-            if (isCutOff || (hasLeases && LacksBroker(limit) && lease.TryNumber - 1 - lease.Failures < MostReleases))
+            if (isCutOff || (LacksBroker(limit) && lease.TryNumber - 1 - lease.Failures < MostReleases))
                 End(lease, Ending.GivenBack);
             else
             {

@@ -3,11 +3,11 @@ namespace IdemInbox;
 // Asks the database whether anything is left for RunDueAsync(). An empty take does not prove that.
 internal static class DueCheck
 {
-    // Returns null if the database cannot tell.
+    // Returns null if it has no answer.
     public static async Task<bool?> HasDueAsync(this Service service, bool withLetters, CancellationToken cancellation)
     {
-        if (!service.Inbox.ChecksDue)
-            return null;
+        if (service.Options is { Polling: true, Host: not ServiceHost.OwnCall })
+            return null;    // the next poll will find it
         var (prefix, options) = (Sql.Prefix(service.Inbox.Schema), service.Options);
         string[] effects = [.. options.Effects?.Keys ?? []];
         try
@@ -22,7 +22,7 @@ internal static class DueCheck
                     Sql.Value(effects), Sql.Value(options.Publisher != null)),
                 async (results, token) => await results.ReadValueAsync(token) as bool?, cancellation);
         }
-        catch (Exception error)
+        catch (Exception error) when (options.Host != ServiceHost.OwnCall)
         {
             if (!cancellation.IsCancellationRequested)
                 service.Log.Report(RunnerEvent.WaitingForDatabase, error);

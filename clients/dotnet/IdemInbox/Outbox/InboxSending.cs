@@ -5,6 +5,8 @@ namespace IdemInbox;
 /// <summary>Sends messages from the application's own transactions, as in a web request.</summary>
 public static class InboxSending
 {
+    private const string NoTransactionKey = "IdemInbox.NoTransaction";
+
     private const string NeedsTransaction =
         "SendAsync() needs an open transaction, so that the message commits with your changes. " +
         "Call BeginTransactionAsync() first.";
@@ -49,14 +51,12 @@ public static class InboxSending
         var inbox = RequestInbox.Recall(connection, schema);
         try
         {
-            if (isPlain && inbox is { MayEnqueue: true }
+            if (isPlain && inbox != null
                 && await TryEnqueueAsync(connection, inbox, checksPath: schema == null, Message(), cancellation) is { } id)
                 return id;
-            if (schema == null || inbox == null || (properties?.OrderingKey != null && !inbox.HasKeys))
+            if (schema == null || inbox == null)
                 inbox = await RequestInbox.FindAsync(connection, sender, schema, cancellation);
-            if (properties?.OrderingKey != null && !inbox.HasKeys)
-                throw OutgoingHeaders.KeyNeedsUpdate();
-            return await SendAsClaimantAsync(connection, inbox, sender, Message(), cancellation);
+            return await SendAsClaimantAsync(connection, inbox, Message(), cancellation);
         }
         catch (PostgresException)
         {
@@ -66,14 +66,14 @@ public static class InboxSending
     }
 
     internal static bool LackedTransaction(Exception error) =>
-        error.Find<InvalidOperationException>()?.Message == NeedsTransaction;
+        error.Find<InvalidOperationException>()?.Data.Contains(NoTransactionKey) == true;
 
     // Returns null if the search path now leads to another inbox, which was installed meanwhile.
     private static async Task<Guid?> TryEnqueueAsync(
-        NpgsqlConnection connection, RequestInbox inbox, bool checksPath, NpgsqlParameter[] message,
+        NpgsqlConnection connection, string schema, bool checksPath, NpgsqlParameter[] message,
         CancellationToken cancellation)
     {
-        var prefix = Sql.Prefix(inbox.Schema);
+        var prefix = Sql.Prefix(schema);
         var enqueue = $"SELECT {prefix}idem_enqueue($1, $2, $3, $4)";
         return await (checksPath
             ? connection.ScalarAsync(
@@ -82,22 +82,14 @@ public static class InboxSending
             : connection.ScalarAsync(enqueue, message, cancellation)) as Guid?;
     }
 
-    // Works on any inbox, and in a handler that has changed its role.
+    // Also works in a handler that has changed its role.
     private static async Task<Guid> SendAsClaimantAsync(
-        NpgsqlConnection connection, RequestInbox inbox, string sender, NpgsqlParameter[] message,
-        CancellationToken cancellation)
+        NpgsqlConnection connection, string schema, NpgsqlParameter[] message, CancellationToken cancellation)
     {
-        var (prefix, claimId) = (Sql.Prefix(inbox.Schema), Guid.CreateVersion7());
         // The savepoint only makes the server refuse the batch outside a transaction block.
         await using var batch = connection.CreateBatch()
-            .Add("SAVEPOINT idem_send").Add("RELEASE idem_send").Add(Claimant.Exchange);
-        if (inbox.MayEnqueue)
-            batch.Add($"SELECT {prefix}idem_enqueue($1, $2, $3, $4) AS sent", message);
-        else    // every other way to send needs a claim
-            batch.Add($"SELECT {prefix}idem_claim($1, $2)::text", Sql.Value(claimId), Sql.Text(sender))
-                .Add($"SELECT {prefix}idem_send($2, $3, $4, $5, $1) AS sent", [.. message, Sql.Value(claimId)])
-                .Add($"SELECT {prefix}idem_complete($1, $2)", Sql.Value(claimId), Sql.Text(sender));
-        batch.Add(Claimant.Exchange);
+            .Add("SAVEPOINT idem_send").Add("RELEASE idem_send").Add(Claimant.Exchange)
+            .Add($"SELECT {Sql.Prefix(schema)}idem_enqueue($1, $2, $3, $4) AS sent", message).Add(Claimant.Exchange);
         try
         {
             await using var results = await batch.ExecuteReaderAsync(cancellation);
@@ -115,5 +107,5 @@ public static class InboxSending
         }
     }
 
-    private static InvalidOperationException NoTransaction() => new(NeedsTransaction);
+    private static InvalidOperationException NoTransaction() => new(NeedsTransaction) { Data = { [NoTransactionKey] = true } };
 }

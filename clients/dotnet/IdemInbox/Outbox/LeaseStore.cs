@@ -2,14 +2,8 @@ using Npgsql;
 
 namespace IdemInbox;
 
-// The dispatcher's side of the database: one transaction records what has ended, and takes more.
-internal interface ILeaseStore
-{
-    Task<Answer> ExchangeAsync(Round round, CancellationToken cancellation);
-}
-
-// For an inbox of 1.6 or later, where that transaction is one round trip.
-internal sealed class LeaseStore(Service service) : ILeaseStore
+// The dispatcher's side of the database: one transaction records what has ended, and takes more, in one round trip.
+internal sealed class LeaseStore(Service service)
 {
     private readonly string prefix = Sql.Prefix(service.Inbox.Schema);
     private readonly string[] effects = [.. service.Options.Effects?.Keys ?? []];
@@ -109,46 +103,5 @@ internal sealed class LeaseStore(Service service) : ILeaseStore
                 Sql.Value(limit.Effect == null ? effects : [limit.Effect]));
         if (round.MeasuresAge)
             batch.Add($"SELECT date_part('epoch', {prefix}idem_unsent_age($1)) AS age", Sql.Text(sender));
-    }
-}
-
-// For an inbox of 1.4 or 1.5, which can neither select destinations nor end a lease early. So there
-// is only one limit, and a lease has to outlast a publish.
-internal sealed class OlderLeaseStore(Service service) : ILeaseStore
-{
-    private static readonly TimeSpan TimeToRecord = TimeSpan.FromSeconds(5);
-
-    private readonly string prefix = Sql.Prefix(service.Inbox.Schema);
-
-    public Task<Answer> ExchangeAsync(Round round, CancellationToken cancellation) =>
-        service.Transactions.CommitAsync(async (connection, token) =>
-        {
-            if (round.Confirmed.Count > 0)
-                await connection.ScalarAsync(
-                    $"SELECT {prefix}idem_sent($1)", [Sql.Value(round.Confirmed.ToArray())], token);
-            foreach (var (failed, failure) in round.Failed)
-                await connection.ScalarAsync($"SELECT {prefix}idem_unsent_fail($1, $2, $3)",
-                    [Sql.Value(failed.Message), Sql.Text(failure.Reason), Sql.Value(failure.Retry)], token);
-            var answer = new Answer();
-            foreach (var take in round.Takes)
-                answer.Taken.Add(await TakeAsync(connection, take, token));
-            return answer;
-        }, cancellation);
-
-    // One at a time, because a larger take can return several messages of a queue.
-    private async Task<List<Lease>> TakeAsync(NpgsqlConnection connection, Take take, CancellationToken cancellation)
-    {
-        var (options, taken) = (service.Options, new List<Lease>());
-        for (var freeBytes = take.Limit.FreeBytes; taken.Count < take.Count && freeBytes > 0; freeBytes -= taken[^1].Size)
-        {
-            await using var command = connection.Command(
-                $"SELECT {UnsentMessage.Columns} FROM {prefix}idem_unsent_take($1, 1, $2, $3)",
-                [Sql.Text(service.Name), Sql.Interval(options.SweepAfter), Sql.Interval(options.PublishTimeout + TimeToRecord)]);
-            await using var row = await command.ExecuteReaderAsync(cancellation);
-            if (!await row.ReadAsync(cancellation))
-                break;
-            taken.Add(new(UnsentMessage.ReadStored(row), tryNumber: 1));
-        }
-        return taken;
     }
 }

@@ -6,7 +6,7 @@ namespace IdemInbox;
 /// <param name="Dropped">How many of the published messages no queue has taken, with Mandatory off.</param>
 /// <param name="OldestUnsentSeconds">
 /// The age of the sender's oldest unsent message, which is measured every five seconds. It is null
-/// before that, and on an inbox older than 1.6.
+/// before that.
 /// </param>
 public sealed record OutboxMetrics(
     OutboxCounts Publishing, IReadOnlyDictionary<string, OutboxCounts> Effects, long Dropped,

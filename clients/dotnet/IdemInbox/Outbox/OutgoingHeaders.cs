@@ -12,9 +12,6 @@ internal static class OutgoingHeaders
     // Members of the note that no incoming message has. The second marks a message as an effect.
     private const string OrderingKey = "ordering_key", IdempotencyKey = "idempotency_key", IdName = "id_name";
 
-    public static InvalidOperationException KeyNeedsUpdate() =>
-        new($"An ordering key needs version 1.6 of the inbox. {InboxSearch.Update}");
-
     public static Dictionary<string, object?> ToPublish(UnsentMessage message)
     {
         var headers = InboxHeaders.FromJson(message.Headers);

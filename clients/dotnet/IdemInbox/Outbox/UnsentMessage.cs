@@ -32,9 +32,6 @@ public sealed record UnsentMessage(Guid Id, string Destination, byte[] Body, str
 
     internal bool IsForEffect => mark != null;
 
-    // Only idem_unsent_take() reports it.
-    internal string? Stream { get; private init; }
-
     // From a row that begins with the Columns. The headers still contain the note.
     internal static UnsentMessage ReadStored(NpgsqlDataReader row) =>
         new(row.GetGuid(0), row.GetString(1), row[2] as byte[] ?? [], row[3] as string, row.GetString(4))
@@ -43,23 +40,15 @@ public sealed record UnsentMessage(Guid Id, string Destination, byte[] Body, str
         };
 
     internal static async Task<List<UnsentMessage>> ReadAsync(
-        NpgsqlConnection connection, string call, NpgsqlParameter[] parameters, CancellationToken cancellation, bool withStream = false)
+        NpgsqlConnection connection, string call, NpgsqlParameter[] parameters, CancellationToken cancellation)
     {
-        await using var command = connection.Command($"SELECT {Columns}, {(withStream ? "stream" : "NULL")} FROM {call}", parameters);
+        await using var command = connection.Command($"SELECT {Columns} FROM {call}", parameters);
         await using var rows = await command.ExecuteReaderAsync(cancellation);
         var messages = new List<UnsentMessage>();
         while (await rows.ReadAsync(cancellation))
-            messages.Add(ReadStored(rows) with { Stream = rows[5] as string });
+            messages.Add(ReadStored(rows));
         return messages.ConvertAll(OutgoingHeaders.Decode);
     }
-
-    internal static Task<List<UnsentMessage>> TakeAsync(
-        ITransactions transactions, string? schema, string consumer, int count, TimeSpan olderThan,
-        TimeSpan lease, CancellationToken cancellation) =>
-        transactions.CommitAsync((connection, token) => ReadAsync(
-            connection, $"{Sql.Prefix(schema)}idem_unsent_take($1, $2, $3, $4)",
-            [Sql.Text(consumer), Sql.Value(count), Sql.Interval(olderThan), Sql.Interval(lease)],
-            token, withStream: true), cancellation);
 
     // Only a time limit may cancel this: the messages are out, and would be published again.
     internal static Task DeleteAsync(ITransactions transactions, string? schema, Guid[] ids) => ids.Length == 0

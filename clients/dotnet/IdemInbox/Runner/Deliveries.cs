@@ -68,8 +68,6 @@ internal sealed class Deliveries(
         try
         {
             await waitForStart(waiting);
-            if (arrival.Message.Key != null)
-                await service.Inbox.CheckKeysAsync(waiting);
             await place.WaitAsync(waiting);
             await parkingPlace.WaitAsync(waiting);
             isSettling = true;

@@ -1,3 +1,4 @@
+using System.Diagnostics.CodeAnalysis;
 using System.Transactions;
 using Microsoft.Extensions.Logging;
 using Npgsql;
@@ -7,7 +8,7 @@ namespace IdemInbox;
 /// <summary>
 /// Runs one consumer's handler once per message, for any broker or webhook. When
 /// <see cref="HandleAsync"/> returns, the message is processed or stored, so always acknowledge it.
-/// Stored messages are retried on the database's schedule. Needs idem_inbox 1.4. Thread-safe.
+/// Stored messages are retried on the database's schedule. Thread-safe.
 /// </summary>
 public sealed class InboxRunner : IAsyncDisposable, IDisposable, IHasInbox
 {
@@ -121,17 +122,17 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable, IHasInbox
         return answer;
     }
 
-    /// <summary>
-    /// For a source that sets keys: makes StartAsync() and WaitUntilReadyAsync() refuse an inbox
-    /// that is older than 1.5.
-    /// </summary>
-    public void RequireKeys() => service.Inbox.NeedsKeys = true;
+    /// <summary>Does nothing, because every inbox that a runner accepts supports message keys.</summary>
+    [SuppressMessage("Performance", "CA1822", Justification = "Sources call it on their runner.")]
+    public void RequireKeys()
+    {
+    }
 
     /// <summary>
     /// Finds the inbox, waits until a claim would work, and starts the retry loop and the dispatcher.
     /// The first message does this too.
     /// </summary>
-    /// <exception cref="InvalidOperationException">There is no inbox of version 1.4.</exception>
+    /// <exception cref="InvalidOperationException">There is no inbox, or it is older than 1.16.</exception>
     /// <exception cref="RunnerStoppingException">The runner was stopped meanwhile.</exception>
     public Task StartAsync(CancellationToken cancellation = default) =>
         startup.StartAsync(cancellation);
@@ -209,8 +210,6 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable, IHasInbox
         if (arrival.Error != null)
             throw arrival.Error;
         await service.Inbox.CheckOnceAsync(cancellation);
-        if (arrival.Message.Key != null)
-            await service.Inbox.CheckKeysAsync(cancellation);
         return await tries.RunOnceAsync(messages.Of(arrival.Message), cancellation);
     }
 

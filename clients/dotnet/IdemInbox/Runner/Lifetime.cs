@@ -1,5 +1,6 @@
 using System.Diagnostics;
 using System.Diagnostics.CodeAnalysis;
+using System.Runtime.ExceptionServices;
 using Npgsql;
 
 namespace IdemInbox;
@@ -53,7 +54,7 @@ internal sealed class Lifetime(InboxRunnerOptions options, RunnerLog log, Health
     public Task LimitOutageAsync(Func<CancellationToken, Task> work, Func<bool> isOverdue, CancellationToken waiting) =>
         options.Polling ? work(waiting) : outageLimit.RunAsync(work, isOverdue, waiting);
 
-    // Repeats a step until the database accepts it. Only invalid data, which it never will, is
+    // Repeats a step until the database accepts it. Only what it never will accept is
     // thrown. The first attempt is made in any case, so that a failure is stored during shutdown.
     public async Task<T> PersistAsync<T>(Func<Task<T>> step, CancellationToken waiting)
     {
@@ -67,7 +68,7 @@ internal sealed class Lifetime(InboxRunnerOptions options, RunnerLog log, Health
                     health.CallSucceeded(step);
                     return result;
                 }
-                catch (Exception error) when (error.Kind() != ErrorKind.Invalid)
+                catch (Exception error) when (error is not OldInboxException && error.Kind() != ErrorKind.Invalid)
                 {
                     await PauseAsync(step, error, waiting);
                 }
@@ -82,6 +83,8 @@ internal sealed class Lifetime(InboxRunnerOptions options, RunnerLog log, Health
     // The status shows the error until the caller has succeeded or is forgotten.
     public Task PauseAsync(object caller, Exception? error, CancellationToken waiting)
     {
+        if (error != null && options.Host == ServiceHost.OwnCall)
+            ExceptionDispatchInfo.Throw(error);
         // A lock on one message is no outage.
         var isOutage = error is not (null or PostgresException { SqlState: PostgresErrorCodes.LockNotAvailable });
         if (error != null && !waiting.IsCancellationRequested)

@@ -7,31 +7,12 @@ namespace IdemInbox;
 internal sealed class Readiness(
     Transactions transactions, string consumer, InboxRunnerOptions options, Lifetime lifetime, RunnerLog log)
 {
-    private static readonly string[] Functions =
-    [
-        "idem_claim", "idem_claim_retry", "idem_finish", "idem_receive", "idem_retry_take",
-        "idem_fail", "idem_postpone", "idem_dead",
-    ];
-
-    private static readonly string[] KeyFunctions = ["idem_claim_in_order", "idem_set_key"];
-
-    private static readonly string[] LeaseFunctions =
-        ["idem_unsent_lease", "idem_unsent_renew", "idem_unsent_release", "idem_unsent_report", "idem_unsent_age"];
-
-    private volatile bool hasKeys, isPortable;
-
-    public bool NeedsKeys { get; set; } = options.FindKey != null;
+    private volatile bool isPortable;
 
     // Whether the following properties have been read.
     public bool IsKnown { get; private set; }
 
     public string Schema { get; private set; } = "";
-
-    // Whether this role may lease outgoing messages, which needs version 1.6.
-    public bool HasLeases { get; private set; }
-
-    // Whether RunDueAsync() can ask what is left, which needs version 1.10.
-    public bool ChecksDue { get; private set; }
 
     // Whether a call that writes nothing must wait for the standby. The extension does so by itself.
     public bool AwaitsStandby => isPortable && transactions.MayAwaitStandby;
@@ -39,13 +20,15 @@ internal sealed class Readiness(
     // More columns for the claim, which make the server enforce the time limit.
     public string ServerLimits { get; private set; } = "";
 
+    private string Subject => $"Consumer '{consumer}' cannot start";
+
+    // A source may set the publisher after the runner was created.
+    private Needs Needs => options.Publisher == null && options.Effects == null ? Needs.Messages : Needs.Messages | Needs.Outbox;
+
     public async Task StartAsync(CancellationToken waiting)
     {
         Accept(await PersistAsync(FindAsync, waiting));
         await WaitAsync(waiting);
-        if (!HasLeases && options.Effects?.Values.Any(effect => effect.HasLimits) == true)
-            throw new InvalidOperationException($"Consumer '{consumer}' cannot start: an effect's Concurrency " +
-                $"and PerSecond need version 1.6 of the inbox. {InboxSearch.Update}");
     }
 
     // Like StartAsync(), but it throws instead of waiting.
@@ -57,20 +40,16 @@ internal sealed class Readiness(
         IsKnown = await transactions.UseAsync(InspectAsync, cancellation);
     }
 
-    // Returns once a claim would work.
-    public async Task WaitAsync(CancellationToken waiting)
+    // Only checks the version and the grants, for a caller that acknowledges nothing.
+    public Task<Installation> LocateAsync(CancellationToken cancellation) => transactions.UseAsync(async (connection, token) =>
     {
-        IsKnown = await PersistAsync(InspectAsync, waiting);
-        if (NeedsKeys && !hasKeys)
-            throw NoKeys();
-    }
+        var inbox = await RequireAsync(connection, options.Schema, token);
+        Schema = inbox.Schema;
+        return inbox;
+    }, cancellation);
 
-    // The inbox may have been updated since the start.
-    public async Task CheckKeysAsync(CancellationToken cancellation)
-    {
-        if (!hasKeys && !await transactions.UseAsync(FindKeysAsync, cancellation))
-            throw NoKeys();
-    }
+    // Returns once a claim would work.
+    public async Task WaitAsync(CancellationToken waiting) => IsKnown = await PersistAsync(InspectAsync, waiting);
 
     // Notices when an operator changes the timeouts.
     public Task RefreshAsync() => transactions.UseAsync(ReadServerLimitsAsync, lifetime.Stopping);
@@ -78,38 +57,37 @@ internal sealed class Readiness(
     private Task<T> PersistAsync<T>(DatabaseWork<T> work, CancellationToken waiting) =>
         lifetime.PersistAsync(() => transactions.UseAsync(work, lifetime.Stopping), waiting);
 
-    private InvalidOperationException NoKeys() =>
-        new($"Consumer '{consumer}' uses keys, but the inbox is older than 1.5. {InboxSearch.Update}");
+    private void Accept((Installation? Inbox, string? Refusal) found)
+    {
+        Schema = found.Inbox?.Schema ?? throw new InvalidOperationException(found.Refusal);
+        if (found.Inbox.IsBesideExtension)
+            log.ReportOnce(RunnerEvent.SecondInbox, Schema);
+    }
 
-    private void Accept((string? Schema, string? Refusal) found) => Schema = found.Schema
-        ?? throw new InvalidOperationException($"Consumer '{consumer}' cannot start: {found.Refusal}");
+    private async Task<Installation> RequireAsync(NpgsqlConnection connection, string? schema, CancellationToken cancellation)
+    {
+        var (inbox, refusal) = await Installation.FindAsync(connection, schema, Needs, Subject, cancellation);
+        inbox?.RequireGrants();
+        return inbox ?? throw new InvalidOperationException(refusal);
+    }
 
     private async Task<bool> InspectAsync(NpgsqlConnection connection, CancellationToken cancellation)
     {
-        isPortable = !await IsExtensionAsync(connection, Schema, cancellation);
+        isPortable = (await RequireAsync(connection, Schema, cancellation)).IsPortable;
         await transactions.CheckStandbyPrivilegesAsync(connection, cancellation);
-        await FindKeysAsync(connection, cancellation);
         await TryClaimAsync(connection, cancellation);
-        HasLeases = await FindMissingAsync(connection, LeaseFunctions, cancellation) == null;
-        ChecksDue = !options.Polling && HasLeases
-            && await FindMissingAsync(connection, ["idem_has_due"], cancellation) == null;
         await ReadServerLimitsAsync(connection, cancellation);
         return true;
     }
 
-    private async Task<bool> FindKeysAsync(NpgsqlConnection connection, CancellationToken cancellation) =>
-        hasKeys = await connection.ScalarAsync("SELECT to_regproc($1 || 'idem_set_key') IS NOT NULL",
-            [Sql.Text(Sql.Prefix(Schema))], cancellation) is true;
-
-    // Returns the inbox's schema, or else why the runner cannot start.
-    private async Task<(string? Schema, string? Refusal)> FindAsync(
+    // Returns the inbox, or else why the runner cannot start.
+    private async Task<(Installation? Inbox, string? Refusal)> FindAsync(
         NpgsqlConnection connection, CancellationToken cancellation)
     {
         // A worker lacks the grants or the tables, so its own error would mislead.
         if (await IsCitusWorkerAsync(connection, cancellation))
-            return (null, "this server is a Citus worker. Connect to the coordinator.");
-        return await InboxSearch.FindAsync(connection, options.Schema, cancellation,
-            schema => log.ReportOnce(RunnerEvent.SecondInbox, schema));
+            return (null, $"{Subject}: this server is a Citus worker. Connect to the coordinator.");
+        return await Installation.FindAsync(connection, options.Schema, Needs.Nothing, Subject, cancellation);
     }
 
     private static async Task<bool> IsCitusWorkerAsync(
@@ -125,10 +103,6 @@ internal sealed class Readiness(
     private async Task TryClaimAsync(NpgsqlConnection connection, CancellationToken cancellation)
     {
         var prefix = Sql.Prefix(Schema);
-        var functions = NeedsKeys && hasKeys ? [.. Functions, .. KeyFunctions] : Functions;
-        if (await FindMissingAsync(connection, functions, cancellation) is { } names)
-            throw new InvalidOperationException(
-                $"This role cannot call {names}. Run idem_grant(role, 'consumer') for it.");
 
         // In one round trip, so that a connection that falls silent leaves no locks behind.
         async Task ProbeAsync(string call, string end)
@@ -146,21 +120,6 @@ internal sealed class Readiness(
         if (isPortable)
             await ProbeAsync("idem_claim_retry($1, $2)", "COMMIT");
     }
-
-    // Lists the functions that do not exist, or that this role may not call.
-    private async Task<string?> FindMissingAsync(
-        NpgsqlConnection connection, string[] functions, CancellationToken cancellation) =>
-        await connection.ScalarAsync("""
-            SELECT string_agg(f || '()', ', ') FROM unnest($2) f
-            WHERE has_function_privilege(to_regproc($1 || f), 'EXECUTE') IS NOT TRUE
-            """, [Sql.Text(Sql.Prefix(Schema)), Sql.Value(functions)], cancellation) as string;
-
-    private static async Task<bool> IsExtensionAsync(
-        NpgsqlConnection connection, string schema, CancellationToken cancellation) =>
-        await connection.ScalarAsync("""
-            SELECT true FROM pg_extension JOIN pg_namespace n ON n.oid = extnamespace
-            WHERE extname = 'idem_inbox' AND nspname = $1
-            """, [Sql.Text(schema)], cancellation) is true;
 
     // A shorter limit that the user has set stays in force.
     private async Task<string> ReadServerLimitsAsync(

@@ -5,10 +5,6 @@ namespace IdemInbox;
 // Finds out whether the inbox would still recognize a message that it has processed.
 internal sealed class Retention(NpgsqlConnection connection, string schema, string consumer)
 {
-    // For an inbox older than 1.6.
-    private const string Assumed =
-        "coalesce(nullif(current_setting('idem_inbox.retention', true), '')::interval, '14 days')";
-
     private readonly string prefix = Sql.Prefix(schema);
 
     public async Task<bool> MayHaveForgottenAsync(Arrival arrival, CancellationToken cancellation)
@@ -23,9 +19,8 @@ internal sealed class Retention(NpgsqlConnection connection, string schema, stri
     {
         try
         {
-            return await MayCallAsync("idem_status", cancellation)
-                && await connection.ScalarAsync($"SELECT true FROM {prefix}idem_status($1, $2)",
-                    [Sql.Text(id), Sql.Text(consumer)], cancellation) is true;
+            return await connection.ScalarAsync($"SELECT true FROM {prefix}idem_status($1, $2)",
+                [Sql.Text(id), Sql.Text(consumer)], cancellation) is true;
         }
         catch (PostgresException error) when (error.Kind() == ErrorKind.Invalid)
         {
@@ -33,16 +28,6 @@ internal sealed class Retention(NpgsqlConnection connection, string schema, stri
         }
     }
 
-    private async Task<bool> MayCallAsync(string function, CancellationToken cancellation) =>
-        await connection.ScalarAsync("SELECT has_function_privilege(to_regproc($1), 'EXECUTE')",
-            [Sql.Text(prefix + function)], cancellation) is true;
-
-    private async Task<double> ReadSecondsAsync(CancellationToken cancellation)
-    {
-        var retention = await MayCallAsync("idem_get_retention", cancellation)
-            ? $"{prefix}idem_get_retention(name)"
-            : Assumed;
-        return (double)(await connection.ScalarAsync(
-            $"SELECT date_part('epoch', {retention}) FROM concat($1) name", [Sql.Text(consumer)], cancellation))!;
-    }
+    private async Task<double> ReadSecondsAsync(CancellationToken cancellation) => (double)(await connection.ScalarAsync(
+        $"SELECT date_part('epoch', {prefix}idem_get_retention($1))", [Sql.Text(consumer)], cancellation))!;
 }

@@ -49,6 +49,20 @@ internal sealed class RetryLoop(
         return lifetime.RepeatAsync(RunnerEvent.TakeFailed, DrainAsync, SleepUntilWokenAsync);
     }
 
+    // For an own loop: tries up to so many letters, and returns how many were processed. It takes one at a
+    // time, so that a letter that is slow or kills the process costs no other letter a try.
+    public async Task<int> RunInTurnAsync(int limit)
+    {
+        var processed = 0;
+        for (var taken = 0; taken < limit; taken++)
+        {
+            if (await storing.Letters.TakeAsync(1, service.Options.Lease, maxUnreported: 1, lifetime.Aborting) is not [var letter])
+                break;
+            processed += await TryAsync(letter) ? 1 : 0;
+        }
+        return processed;
+    }
+
     private async Task DrainAsync()
     {
         while (await TakeAndStartAsync() > 0)
@@ -106,7 +120,6 @@ internal sealed class RetryLoop(
         return taken;
     }
 
-    // Returns whether the letter is closed.
     private async Task<bool> SettleAsync(Letter letter, CancellationToken waiting)
     {
         if (letter.AwaitsId)
@@ -131,23 +144,34 @@ internal sealed class RetryLoop(
             service.Log.ReportUncounted(RunnerEvent.MayBeParked, letter.Message.Id);
     }
 
-    private async Task RetryAsync(Letter letter)
+    // Returns whether the letter is closed.
+    private async Task<bool> TryAsync(Letter letter)
     {
-        var (id, succeeded) = (letter.Message.Id, false);
-        var endTry = letter.Message.Key is { } key ? pacing.BeginTry(key, id) : null;
+        var isClosed = false;
         try
         {
             if (!letter.WasReported)
                 LogSuspect(letter);
-            await lifetime.LimitOutageAsync(async waiting => succeeded = await SettleAsync(letter, waiting),
+            await lifetime.LimitOutageAsync(async waiting => isClosed = await SettleAsync(letter, waiting),
                 isOverdue: () => !service.Deadlines.Allow(TimeSpan.Zero), lifetime.Stopping);
         }
         catch (OperationCanceledException) when (lifetime.Stopping.IsCancellationRequested)
         {
             // Otherwise the letter would wait for its lease, and count as a crash.
             using var timeout = new CancellationTokenSource(TimeToPostpone);
-            await storing.Letters.PostponeAsync(id, TimeSpan.Zero, timeout.Token)
+            await storing.Letters.PostponeAsync(letter.Message.Id, TimeSpan.Zero, timeout.Token)
                 .ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
+        }
+        return isClosed;
+    }
+
+    private async Task RetryAsync(Letter letter)
+    {
+        var (id, succeeded) = (letter.Message.Id, false);
+        var endTry = letter.Message.Key is { } key ? pacing.BeginTry(key, id) : null;
+        try
+        {
+            succeeded = await TryAsync(letter);
         }
         catch (Exception error)
         {

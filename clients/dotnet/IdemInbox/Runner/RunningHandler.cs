@@ -43,10 +43,6 @@ internal sealed class RunningHandler(Service service, string messageId, bool isS
     public async Task<Guid> SendAsync(
         NpgsqlConnection connection, NpgsqlParameter[] parameters, bool hasKey, CancellationToken cancellation)
     {
-        // The inbox may have been updated since the start.
-        if (hasKey && !service.Inbox.HasLeases
-            && !(await RequestInbox.FindAsync(connection, service.Name, service.Inbox.Schema, cancellation)).HasKeys)
-            throw OutgoingHeaders.KeyNeedsUpdate();
         HasSentKeyed |= hasKey;
         HasSentUnkeyed |= !hasKey;
         return await service.Sending.SendAsync(connection, parameters, isSendPrepared, cancellation);

@@ -16,7 +16,7 @@ internal sealed class Storing(Service service, PendingMessages messages)
 
     // Usable once the inbox has been found.
     public LetterStore Letters => field ??=
-        new(service.Transactions, service.Name, service.Inbox.Schema, canRetry: (_, _) => new(true))
+        new(service.Transactions, service.Name, service.Inbox.Schema)
         {
             AwaitsStandby = service.Inbox.AwaitsStandby,
         };

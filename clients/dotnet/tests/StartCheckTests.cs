@@ -1,0 +1,51 @@
+// The check of the inbox's version and of the role's grants, in the entry points that have no start.
+using IdemInbox;
+using Npgsql;
+
+namespace Packages;
+
+public sealed class ChangingEdition() : Edition(InboxEdition.Portable);
+
+public class StartCheckTests(ChangingEdition edition) : VerdictsBase(edition), IClassFixture<ChangingEdition>
+{
+    InboxHandler Reserves => (work, _) => Reserve(work.Connection, 1);
+
+    Task<object?> Claims(string version) =>
+        Server.AskAsync($"CREATE OR REPLACE FUNCTION {Edition.Quoted}.idem_version() RETURNS text RETURN '{version}'");
+
+    [Fact]
+    public async Task An_older_inbox_is_refused_until_it_is_updated()
+    {
+        await using var source = NpgsqlDataSource.Create($"{Server.Name};Application Name={Name}");
+        var claim = new Claim("a", Name) { Schema = Edition.Schema };
+        var consumer = Consumer(Reserves, options => options.Publisher = (_, _) => Task.CompletedTask, source);
+        Func<Task>[] calls =
+        [
+            () => consumer.HandleAsync(Message("a")), () => consumer.RetryDueAsync(), () => consumer.SweepAsync(TimeSpan.Zero),
+            () => consumer.RunAsync(default), () => source.ProcessAsync(claim, Nothing), () => source.ProcessAtOnceAsync(claim, []),
+            () => source.ProcessBatchAsync([claim], (_, _) => Task.CompletedTask), () => source.ActAsync(claim, () => Task.CompletedTask, null),
+        ];
+        await Claims("1.9.0");
+        foreach (var call in calls)
+            Assert.Contains("needs 1.16 or later", (await Assert.ThrowsAnyAsync<InvalidOperationException>(call)).Message);
+        await Claims("1.16.0");
+        Assert.Equal((Verdict.Ack, "1"), ((await consumer.HandleAsync(Message("a"))).Verdict, await Orders()));
+    }
+
+    [Fact]
+    public async Task A_consumer_claims_nothing_until_it_has_its_grants()
+    {
+        var role = $"app_{Guid.NewGuid():N}";
+        await Ask($"""
+            CREATE ROLE {role} LOGIN; GRANT INSERT ON reservation TO {role};
+            SELECT idem_grant('{role}', 'consumer'); REVOKE ALL ON FUNCTION idem_fail, idem_sent FROM {role}
+            """);
+        await using var source = NpgsqlDataSource.Create($"{Server.Name};Username={role}");
+        var result = await Consumer(Reserves, source: source).HandleAsync(Message("a"));
+        Assert.Equal((Verdict.Retry, ""), (result.Verdict, await Orders()));
+        Assert.Equal("permission denied for idem_fail(). Call idem_grant(role, 'consumer').", result.Error!.Message);
+
+        await Ask($"SELECT idem_grant('{role}', 'consumer')");
+        Assert.Equal(Verdict.Ack, (await Consumer(Reserves, source: source).HandleAsync(Message("a"))).Verdict);
+    }
+}
