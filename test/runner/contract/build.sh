@@ -3,7 +3,7 @@
 # its sources, so that running one scenario again takes only seconds.
 
 declare -A sources=(
-    [extension]="Makefile META.json idem_inbox.control idem_inbox_compat.control src schema update portable"
+    [extension]="Makefile META.json idem_inbox.control src schema update portable"
     [portable]=portable/idem_inbox.sql
     [python]=clients/python/src
     [node]="clients/node/src clients/node/package.json clients/node/tsconfig.json"

@@ -2,7 +2,7 @@
 import pytest
 from waiting import eventually, expect, require, wait_until
 
-from .callbacks import Gate, Mailer, Raise, StepFailed
+from .callbacks import Gate, Mailer, Raise, Return, StepFailed
 from .provider import Provider
 from .runner import expect_to_wait, finish
 
@@ -12,9 +12,9 @@ scenario = pytest.mark.scenario  # reach.py has its options
 # for retries.
 SHORT_LIMIT = 2
 
-__all__ = ["SHORT_LIMIT", "Gate", "Mailer", "Provider", "Raise", "StepFailed", "eventually",
-           "expect", "expect_to_wait", "finish", "names_option", "require", "scenario",
-           "wait_until"]
+__all__ = ["SHORT_LIMIT", "Gate", "Mailer", "Provider", "Raise", "Return", "StepFailed",
+           "eventually", "expect", "expect_to_wait", "finish", "names_option", "require",
+           "scenario", "wait_until"]
 
 
 def names_option(text, option):

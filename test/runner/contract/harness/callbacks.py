@@ -20,6 +20,13 @@ class StepFailed(Raise):
         self.error = error
 
 
+class Return(Exception):
+    """Makes the real callback return a JSON value, or with error an exception of that text."""
+
+    def __init__(self, value=None, *, error=None):
+        self.fields = {"value": value} if error is None else {"error": error}
+
+
 class Gate:
     """A handler that waits until the gate is opened."""
 
@@ -39,10 +46,10 @@ class Gate:
 
 
 def obey(script, name, callback):
-    """A script is a function of a Callback, SQL, a Raise, a result, or a dict of those by name."""
+    """A script is a function of a Callback, SQL, a Raise or Return, a result, or a dict of them."""
     if isinstance(script, dict):
         script = script.get(name)
-    if isinstance(script, Raise):
+    if isinstance(script, Raise | Return):
         raise script
     if isinstance(script, str):
         return callback.sql(script)
@@ -90,15 +97,15 @@ class Callback:
     def text(self):
         return self.body.decode()
 
-    def sql(self, statement):
-        self._step("sql", statement=statement)
+    def sql(self, statement, **fields):
+        self._step("sql", statement=statement, **fields)
 
     def send(self, body=b"", headers=None, **fields):
         """Returns the outgoing message's id."""
         return self._step("send", body=encode(body), headers=headers or {}, **fields)
 
-    def act(self, consumer, message_id):
-        self._step("act", consumer=consumer, id=message_id)
+    def act(self, consumer, message_id, **fields):
+        self._step("act", consumer=consumer, id=message_id, **fields)
 
     def branch(self, script):
         """Runs a function of a Callback in a new task or thread, on the same transaction."""

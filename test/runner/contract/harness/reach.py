@@ -6,10 +6,6 @@ from dataclasses import dataclass
 PLAIN_RUNNERS = ("python", "asyncio", "node", "dotnet")
 
 
-def _version(text):
-    return [int(part) for part in text.split(".")]
-
-
 @dataclass(frozen=True)
 class Reach:
     """The fields are the options of the marker scenario."""
@@ -20,13 +16,13 @@ class Reach:
     any_runtime: bool = False  # Python's two runners share this code, so asyncio is left out.
     edition: str | None = None  # It needs this edition.
     only: Sequence[str] = ()  # It needs one of these runners or adapters.
-    since: str = "1.4"  # Older packages do not pass it.
-    inbox_since: str = "1.4"  # It needs an inbox of at least this version.
+    since: str | None = None  # The packages of earlier releases do not pass it.
 
-    def holds_in(self, packages, inbox):
-        """Each argument is the version of a release, or empty for the work tree."""
-        return all(not release or _version(release) >= _version(oldest)
-                   for release, oldest in [(packages, self.since), (inbox, self.inbox_since)])
+    def holds_for(self, release):
+        """release is the version of the packages, or empty for the work tree."""
+        if not (release and self.since):
+            return True
+        return [*map(int, release.split("."))] >= [*map(int, self.since.split("."))]
 
     def editions_for(self, runner, available, scope, wants_one):
         if (self.only and runner not in self.only) or (scope == "quick" and not self.quick):

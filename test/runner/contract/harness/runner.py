@@ -10,7 +10,7 @@ from pathlib import Path
 from network import in_background
 from waiting import TIMEOUT, expect, require
 
-from .callbacks import Callback, Raise, encode, obey
+from .callbacks import Callback, Raise, Return, encode, obey
 
 
 class Call:
@@ -181,6 +181,9 @@ class Runner:
             value = script(callback)
         except Raise as error:
             self.call("raise", key=callback.key, **error.fields)
+            return
+        except Return as ending:
+            self.call("return", key=callback.key, **ending.fields)
             return
         except Exception:
             self.callback_errors.append(traceback.format_exc())

@@ -14,6 +14,8 @@ jit = off
 shared_buffers = 16MB
 wal_keep_size = 64MB
 """
+GUARD_OF_1_16 = {"extension": "ALTER DATABASE postgres SET idem_inbox.require_finish = on",
+                 "portable": "UPDATE idem_setting SET require_finish = true"}
 
 
 def copy_template(edition, directory):
@@ -27,8 +29,7 @@ def make_template(edition, build):
                 "--locale=C", "--no-sync", "--wal-segsize=1")
     little_wal = "wal_recycle = off\nwal_keep_size = 0\n"
     if edition == "extension":
-        loading = (build / "load.conf").read_text() + (
-            "shared_preload_libraries = idem_inbox\nidem_inbox.worker = off\n")
+        loading = (build / "load.conf").read_text() + "shared_preload_libraries = idem_inbox\n"
         installation = "CREATE EXTENSION idem_inbox"
     else:
         loading, installation = "", (build / "portable/idem_inbox.sql").read_text()
@@ -39,6 +40,8 @@ def make_template(edition, build):
     server.start()
     server.rows('CREATE SCHEMA "In box"')
     server.rows(installation)
+    if server.value("SELECT idem_version()").startswith("1."):
+        server.rows(GUARD_OF_1_16[edition])
     server.rows((Path(__file__).parents[1] / "schema.sql").read_text())
     for name in ("template0", "template1"):
         server.rows(f"ALTER DATABASE {name} IS_TEMPLATE false")

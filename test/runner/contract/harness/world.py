@@ -17,6 +17,7 @@ class World(ExitStack):
     def __init__(self, runner_name, command, edition, proxy):
         super().__init__()
         self.runner_name, self._command, self._runners = runner_name, command, []
+        self.edition = edition
         self._directory = Path(self.enter_context(tempfile.TemporaryDirectory()))
         self.server = self._start_server(copy_template(edition, self._directory / "primary"))
         self.network = proxy(self.server.socket)
@@ -98,15 +99,14 @@ class World(ExitStack):
             return session.execute(query, values or None).fetchone()[0]
 
     def tighten(self):
-        """Applies the production checklist's guards and roles."""
+        """Applies the production checklist's settings and roles."""
         self.sql("""CREATE ROLE consumers ROLE app, ops; REVOKE app FROM ops;
                     SELECT idem_register('orders', owner => 'consumers')""")
-        for setting in ("idem_inbox.require_finish = on", "idem_inbox.lone_claim = error",
-                        "idem_inbox.auto_register = off", "statement_timeout = '2min'",
+        for setting in ("idem_inbox.auto_register = off", "statement_timeout = '2min'",
                         "idle_in_transaction_session_timeout = '2min'"):
             self.sql(f"ALTER ROLE app SET {setting}")
-        if self.value("SELECT to_regproc('_idem_switch_guard') IS NOT NULL"):  # portable, since 1.6
-            self.sql("UPDATE idem_setting SET auto_register = false, require_finish = true")
+        if self.edition == "portable":
+            self.sql("UPDATE idem_setting SET auto_register = false")
 
     def age(self, interval):
         self.sql("SELECT idem_age(%s)", interval)

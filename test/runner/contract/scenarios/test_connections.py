@@ -68,7 +68,7 @@ def test_deliveries_wait_while_the_claim_is_refused(world):
     expect([attempt.try_number for attempt in runner.tries], [1, 1])
 
 
-@scenario(since="1.5", quick=True, adapters=True)
+@scenario(quick=True, adapters=True)
 def test_nothing_is_acknowledged_while_the_standby_is_away(world):
     slots = 6
     world.retry_at_once()
@@ -79,6 +79,7 @@ def test_nothing_is_acknowledged_while_the_standby_is_away(world):
 
     # Another replica has committed these on the primary alone, and then died.
     world.sql("""SELECT idem_claim('copy', 'orders'); INSERT INTO effect VALUES ('copy');
+                 SELECT idem_finish();
                  SELECT idem_receive('known', 'orders', 'body', after => '1 hour')""")
     calls = [runner.handle("new"), runner.handle("fails"), runner.handle("copy"),
              runner.handle("copy", redelivered=True),
@@ -102,7 +103,7 @@ def test_nothing_is_acknowledged_while_the_standby_is_away(world):
     eventually(world.letters, {"fails": "parked"})
 
 
-@scenario(since="1.5", adapters=True)
+@scenario(adapters=True)
 def test_a_switchover_moves_the_runner_to_the_new_primary(world):
     standby = world.add_synchronous_standby()
     runner = start_with_spares(world)
@@ -117,7 +118,7 @@ def test_a_switchover_moves_the_runner_to_the_new_primary(world):
     require(runner.logged("read-only"), "the switchover was not logged")
 
 
-@scenario(since="1.5", adapters=True, any_edition=True)
+@scenario(adapters=True, any_edition=True)
 def test_a_handler_that_makes_itself_read_only_just_fails(world):
     def handler(attempt):
         attempt.sql("SET TRANSACTION READ ONLY")
@@ -129,7 +130,7 @@ def test_a_handler_that_makes_itself_read_only_just_fails(world):
     expect((world.letters(), world.effects()), ({"a": "retrying"}, ["healthy"]))
 
 
-@scenario(since="1.5", adapters=True, any_edition=True)
+@scenario(adapters=True, any_edition=True)
 def test_silent_spares_are_not_tried_one_by_one(world):
     limit = 2 * SHORT_LIMIT
     runner = start_with_spares(world, time_limit=limit)
@@ -145,7 +146,7 @@ def test_silent_spares_are_not_tried_one_by_one(world):
     eventually(lambda: [link for link in silent if link.ignored_at and link.is_session], [])
 
 
-@scenario(since="1.5", adapters=True, any_edition=True)
+@scenario(adapters=True, any_edition=True)
 def test_a_connection_falls_silent_within_a_try(world):
     def fall_silent(attempt):
         world.link_of(attempt).is_silent = True
@@ -164,7 +165,7 @@ def test_a_connection_falls_silent_within_a_try(world):
     eventually(lambda: [link for link in world.network.sessions() if link.is_silent], [])
 
 
-@scenario(since="1.5", adapters=True, any_edition=True)
+@scenario(adapters=True, any_edition=True)
 def test_a_silent_server_blocks_neither_the_process_nor_stop(world):
     runner = world.start(time_limit=SHORT_LIMIT, grace=0)
     world.network.is_silent = True  # This also holds for requests to cancel a query.
@@ -177,7 +178,7 @@ def test_a_silent_server_blocks_neither_the_process_nor_stop(world):
     expect(delivery.outcome(), "stopped")
 
 
-@scenario(since="1.5", adapters=True, any_edition=True)
+@scenario(adapters=True, any_edition=True)
 def test_connecting_to_a_silent_server_has_a_time_limit(world):
     world.retry_at_once()
     world.network.is_silent = True
@@ -190,7 +191,7 @@ def test_connecting_to_a_silent_server_has_a_time_limit(world):
     eventually(world.effects, ["a"])
 
 
-@scenario(since="1.5", adapters=True, any_edition=True)
+@scenario(adapters=True, any_edition=True)
 def test_stale_spares_do_not_refuse_webhooks(world):
     runner = start_with_spares(world)
     # As after a load balancer's idle timeout, the runner finds out only when it uses them.
@@ -200,7 +201,7 @@ def test_stale_spares_do_not_refuse_webhooks(world):
     eventually(world.effects, names("webhook", 10))
 
 
-@scenario(since="1.5", quick=True, adapters=True, any_edition=True)
+@scenario(quick=True, adapters=True, any_edition=True)
 def test_closed_spares_do_not_refuse_webhooks(world):
     runner = start_with_spares(world)
     for link in world.network.sessions():
@@ -209,7 +210,7 @@ def test_closed_spares_do_not_refuse_webhooks(world):
     eventually(world.effects, names("webhook", 10))
 
 
-@scenario(since="1.5", adapters=True, any_edition=True)
+@scenario(adapters=True, any_edition=True)
 def test_a_runner_holds_one_connection_more_than_it_has_slots(world):
     gate, slots = Gate(), 4
     runner = world.start(gate, slots=slots, publish=True, time_limit=600)
@@ -221,6 +222,7 @@ def test_a_runner_holds_one_connection_more_than_it_has_slots(world):
     # Storing and sweeping go on while all handlers hang.
     finish(map(runner.receive, names("webhook", 10)))
     world.sql("""SELECT idem_claim('old', 'orders'); SELECT idem_send('out', 'left over');
+                 SELECT idem_finish();
                  UPDATE idem_outbox SET stored_at = now() - interval '1 hour',
                                         due_at = due_at - interval '1 hour'""")
     wait_until(lambda: runner.published)
@@ -261,8 +263,7 @@ def test_a_redelivery_that_waits_for_a_lock_holds_up_no_other(world):
     eventually(world.effects, ["held", "redelivered", "webhook"])
 
 
-@scenario(since="1.5", any_edition=True,
-          only=["node", "kysely", "drizzle", "prisma", "dotnet", "efcore"])
+@scenario(any_edition=True, only=["node", "kysely", "drizzle", "prisma", "dotnet", "efcore"])
 def test_a_try_that_the_pool_timed_out_is_never_committed(world):
     def outlast_the_timeout(attempt):
         if attempt.try_number == 1:
@@ -278,7 +279,7 @@ def test_a_try_that_the_pool_timed_out_is_never_committed(world):
     expect(world.effects(), seconds)
 
 
-@scenario(since="1.5", edition="portable")
+@scenario(edition="portable")
 def test_a_role_that_cannot_wait_for_the_standby_is_warned(world):
     for function in world.column("""SELECT oid::regprocedure::text FROM pg_proc
                                     WHERE proname = 'pg_logical_emit_message'"""):

@@ -23,7 +23,7 @@ def fail_once(attempt):
         raise Raise("later", after=0)
 
 
-@scenario(since="1.10", inbox_since="1.6", any_edition=True)
+@scenario(any_edition=True)
 def test_due_work_has_the_context_of_its_call(world):
     mailer = Mailer(lease=600)
     runner = world.create({"retried": fail_once, "a": send_keyed, "b": send_keyed}, mailer=mailer,
@@ -38,7 +38,7 @@ def test_due_work_has_the_context_of_its_call(world):
             {"email of a": a, "event of a": a, "email of b": b, "event of b": b}))
 
 
-@scenario(since="1.10", inbox_since="1.6", any_edition=True)
+@scenario(any_edition=True)
 def test_the_loops_have_the_context_of_start_although_a_request_is_faster(world):
     mailer = Mailer(lease=600)
     runner = world.create(send_keyed, mailer=mailer, publish=True)
@@ -58,7 +58,7 @@ def test_the_loops_have_the_context_of_start_although_a_request_is_faster(world)
                ({("a", 1): start}, {"email of a": start, "event of a": start}))
 
 
-@scenario(since="1.10", inbox_since="1.6", any_edition=True)
+@scenario(any_edition=True)
 def test_a_message_that_waits_for_a_slot_or_a_key_keeps_its_context(world):
     def handler(attempt):
         gate(attempt)

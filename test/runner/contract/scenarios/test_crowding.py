@@ -70,7 +70,7 @@ class Webhooks:
         self.was_leased[outgoing.text] = self._world.unsent("taken IS TRUE")[outgoing.text]
 
 
-@scenario(since="1.9", any_edition=True)
+@scenario(any_edition=True)
 def test_an_effect_that_crowds_the_slots_stays_there_and_is_logged_once(world: World) -> None:
     hooks = Webhooks(world, slots=1, publish_timeout=OVER_HALF)
     hooks.time_out(OVER_HALF + 1)  # This call is overdue and then fails, but counts only once.
@@ -95,7 +95,7 @@ def test_an_effect_that_crowds_the_slots_stays_there_and_is_logged_once(world: W
     expect(hooks.advice(), ["warning"])
 
 
-@scenario(since="1.7", any_edition=True)
+@scenario(any_edition=True)
 def test_with_a_concurrency_a_consumer_keeps_up_while_some_calls_hang(world: World) -> None:
     hooks = Webhooks(world, slots=2, concurrency=30)
     names = [f"{'good' if number % 4 else 'timeout'} {number}" for number in range(24)]
@@ -103,15 +103,3 @@ def test_with_a_concurrency_a_consumer_keeps_up_while_some_calls_hang(world: Wor
     hooks.timeout.wait_for(6)
     eventually(lambda: sorted(hooks.events), sorted(name for name in names if "good" in name))
     expect((world.effects(), hooks.runner.status()), (sorted(names), "ready"))
-
-
-@scenario(since="1.7", quick=True, inbox_since="1.6", any_edition=True, any_runtime=True)
-def test_what_a_runner_of_1_8_has_handed_over_is_sent(world: World) -> None:
-    """That version released a crowding effect's message untried, with those sent after it."""
-    mark = json.dumps({"$idem_send": {"idempotency_key": "its key"}})
-    world.sql(f"""SELECT idem_claim('a', 'orders'); SELECT idem_send('email', 'good a', '{mark}');
-                  SELECT idem_send('out', 'event a')""")
-    world.sql("SELECT idem_unsent_release('orders', array_agg(id), array_agg(0)) FROM idem_outbox")
-    hooks = Webhooks(world, slots=1)
-    eventually(lambda: world.backlog("unsent"), 0)
-    expect((hooks.was_leased, hooks.events), ({"good a": True}, ["a"]))

@@ -6,13 +6,7 @@ from harness import Gate, Mailer, Raise, eventually, expect, require, scenario, 
 
 
 def discard(world, name):
-    """An inbox before 1.9 has no such action, but other decisions delete its messages too."""
-    if world.value("SELECT to_regproc('idem_setup') IS NOT NULL"):
-        expect(world.operate("SELECT idem_settle(%s::text, 'orders', 'unsent', 'discard')", name),
-               True)
-    else:
-        world.sql("SELECT idem_sent(array_agg(id)) FROM idem_outbox WHERE message_id::text = %s",
-                  name)
+    expect(world.operate("SELECT idem_settle(%s::text, 'orders', 'unsent', 'discard')", name), True)
 
 
 def start(world, kinds, script, **options):
@@ -46,7 +40,7 @@ def expect_no_trace(world, runner):
     expect((world.sql("TABLE idem_attention"), world.unsent("id"), runner.warnings()), ([], {}, []))
 
 
-@scenario(since="1.10", inbox_since="1.6", quick=True, adapters=True)
+@scenario(quick=True, adapters=True)
 def test_a_slot_begins_nothing_after_a_discard(world):
     """An effect notices when it completes, and another before it begins."""
     def handler(attempt):
@@ -71,7 +65,7 @@ def test_a_slot_begins_nothing_after_a_discard(world):
     expect_no_trace(world, runner)
 
 
-@scenario(since="1.10", inbox_since="1.6", any_runtime=True)
+@scenario(any_runtime=True)
 def test_an_effect_waits_for_a_discard_that_has_not_committed(world):
     gate = Gate()
     runner, begun = start(world, ["event", "email"], gate)
@@ -88,7 +82,7 @@ def test_an_effect_waits_for_a_discard_that_has_not_committed(world):
     expect_no_trace(world, runner)
 
 
-@scenario(since="1.10", inbox_since="1.6", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_the_messages_behind_a_deleted_one_still_leave(world):
     gate = Gate()
     runner, begun = start(world, ["email", "event", "email"], gate)
@@ -99,7 +93,7 @@ def test_the_messages_behind_a_deleted_one_still_leave(world):
     eventually(lambda: (begun, world.unsent("id")), (["email 1", "event 2", "email 3"], {}))
 
 
-@scenario(since="1.10", inbox_since="1.6", any_runtime=True)
+@scenario(any_runtime=True)
 @pytest.mark.parametrize("key", [None, "customer 7"])
 def test_a_dispatcher_does_not_repeat_a_discarded_effect(world, key):
     """The message is discarded while the provider is asked about an interrupted attempt."""
@@ -124,7 +118,7 @@ def test_a_dispatcher_does_not_repeat_a_discarded_effect(world, key):
     expect((len(mailer.calls), world.sql("TABLE idem_attention")), (1, []))
 
 
-@scenario(since="1.11", inbox_since="1.6", any_runtime=True)
+@scenario(any_runtime=True)
 def test_a_slots_work_is_linear_in_its_effects(world):
     """Polls read the outbox too, and a slow run has more of them."""
     count = 100
@@ -139,7 +133,7 @@ def test_a_slots_work_is_linear_in_its_effects(world):
     require(rows <= 20 * count, f"{rows} rows were read for {count} effects")
 
 
-@scenario(since="1.11", inbox_since="1.6", any_runtime=True)
+@scenario(any_runtime=True)
 def test_a_discard_stops_a_long_list_too(world):
     gate = Gate()
     runner, begun = start(world, ["event", *20 * ["email"]], gate)
@@ -152,7 +146,7 @@ def test_a_discard_stops_a_long_list_too(world):
     expect_no_trace(world, runner)
 
 
-@scenario(since="1.10", inbox_since="1.6", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 @pytest.mark.parametrize("count", [1, 12])
 def test_a_duplicate_retries_a_failed_effect_without_polling(world, count):
     runner, begun = start_after_a_refusal(world, count, polling=False)
@@ -160,7 +154,7 @@ def test_a_duplicate_retries_a_failed_effect_without_polling(world, count):
     expect(begun, ["email 1", *(f"email {number + 1}" for number in range(count))])
 
 
-@scenario(since="1.13", inbox_since="1.13", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 @pytest.mark.parametrize("count", [1, 12])
 def test_a_duplicate_retries_an_effect_that_has_failed(world, count):
     runner, begun = start_after_a_refusal(world, count)
@@ -187,7 +181,7 @@ def race_for_second_email(world):
         wait_until(have_both_come, "the slot and the dispatcher wait for the record")
 
 
-@scenario(since="1.13", inbox_since="1.13", any_runtime=True)
+@scenario(any_runtime=True)
 def test_a_duplicate_after_a_refusal_does_not_postpone_the_next_effect(world):
     runner, begun = start_after_a_refusal(world, 3)
     with race_for_second_email(world):
@@ -196,7 +190,7 @@ def test_a_duplicate_after_a_refusal_does_not_postpone_the_next_effect(world):
     expect(begun, ["email 1", "email 1", "email 2", "email 3"])
 
 
-@scenario(since="1.13", inbox_since="1.13", only=["python", "dotnet"])
+@scenario(only=["python", "dotnet"])
 def test_a_duplicate_during_an_effect_does_not_postpone_the_next(world):
     """In Node.js, such a duplicate hands nothing over to the dispatcher."""
     gate = Gate()
@@ -208,20 +202,3 @@ def test_a_duplicate_during_an_effect_does_not_postpone_the_next(world):
         gate.open()
     eventually(lambda: world.unsent("error"), {})
     expect(begun, ["email 1", "email 2", "email 3"])
-
-
-@scenario(since="1.11", inbox_since="1.6", any_edition=True, any_runtime=True)
-@pytest.mark.parametrize("relay", [False, True])
-def test_effects_need_no_grant_that_1_9_did_not(world, relay):
-    world.sql("REVOKE EXECUTE ON FUNCTION idem_unsent FROM app")
-    mailer = Mailer(lease=600)
-    if relay:
-        if world.runner_name != "node":  # whose relay has always asked for it at the start
-            world.sql("REVOKE EXECUTE ON FUNCTION idem_unsent_ready FROM app")
-        world.sql("SELECT idem_enqueue_text('orders', 'email', 'receipt')")
-        world.start(mailer=mailer, relay=True)
-    else:
-        runner = world.start(lambda attempt: attempt.send(b"receipt", destination="email"),
-                             mailer=mailer)
-        runner.handle("a").wait()
-    eventually(mailer.called, ["receipt"])

@@ -34,13 +34,7 @@ def is_leased(world, outgoing):
     return world.unsent("taken IS TRUE")[outgoing.text]
 
 
-def make_inbox_older(world):
-    for name in ("idem_enqueue", "idem_unsent_lease", "idem_unsent_report", "idem_unsent_release"):
-        if world.value("SELECT to_regproc(%s)", name):
-            world.sql(f"ALTER FUNCTION {name} RENAME TO missing_{name}")
-
-
-@scenario(since="1.6", any_edition=True)
+@scenario(any_edition=True)
 def test_a_slow_effect_holds_up_neither_events_nor_other_effects(world):
     gate, payments = Gate(), Mailer()
     enqueue(world, "email", 150)
@@ -53,7 +47,7 @@ def test_a_slow_effect_holds_up_neither_events_nor_other_effects(world):
     require(len(gate.arrived) <= 100, "the emails have no limit")
 
 
-@scenario(since="1.6", any_edition=True)
+@scenario(any_edition=True)
 def test_a_destination_that_keeps_failing_occupies_no_slot(world):
     hanging = Gate()
 
@@ -75,7 +69,7 @@ def test_a_destination_that_keeps_failing_occupies_no_slot(world):
     eventually(lambda: sorted(texts(runner)), ["other", "second", "third"])
 
 
-@scenario(since="1.7", quick=True, any_edition=True, any_runtime=True)
+@scenario(quick=True, any_edition=True, any_runtime=True)
 def test_one_slow_failure_diverts_no_healthy_destination(world):
     gate, leased = Gate(), {}
 
@@ -96,7 +90,7 @@ def test_one_slow_failure_diverts_no_healthy_destination(world):
     expect(leased, {"meanwhile": False, "afterwards": False})
 
 
-@scenario(since="1.7", any_edition=True)
+@scenario(any_edition=True)
 def test_a_failing_effect_overlaps_no_more_than_the_slots_and_returns_to_them(world):
     gate, names, leased = Gate(), [f"m{number}" for number in range(8)], []
     scripts = dict.fromkeys(names, gate) | {
@@ -115,23 +109,13 @@ def test_a_failing_effect_overlaps_no_more_than_the_slots_and_returns_to_them(wo
     expect(leased, [False])
 
 
-@scenario(since="1.7", quick=True, any_edition=True, any_runtime=True)
-def test_on_an_older_inbox_a_failing_destination_is_still_tried_at_once(world):
-    make_inbox_older(world)
-    runner = world.start(send_id, publish_timeout=600,
-                         publish=lambda each: each.text == "first" and fail_slowly(each))
-    for name in ("first", "second"):
-        runner.handle(name).wait()
-    expect(texts(runner), ["second"])
-
-
-@scenario(since="1.7", quick=True, any_edition=True, any_runtime=True)
+@scenario(quick=True, any_edition=True, any_runtime=True)
 def test_polls_slow_down_once_they_find_nothing(world):
     def count_polls():
         return len(re.findall(r"idem_unsent_(lease|take)\(", world.server.log.read_text()))
 
     world.sql("ALTER ROLE app SET log_statement = 'all'")
-    world.sql("SELECT idem_claim('a', 'orders'); SELECT idem_send('out', 'a')")
+    world.sql("SELECT idem_claim('a', 'orders'); SELECT idem_send('out', 'a'), idem_finish()")
     relay = world.start(relay=True, publish=True)
     wait_until(lambda: relay.published)
     time.sleep(2)
@@ -141,7 +125,7 @@ def test_polls_slow_down_once_they_find_nothing(world):
     require(before and polls <= 2 * seconds + 3, f"{polls} polls in {seconds:.1f} seconds")
 
 
-@scenario(since="1.7", any_edition=True)
+@scenario(any_edition=True)
 def test_polls_pause_longer_when_the_server_answers_slowly(world):
     def polls():
         return list(map(float, re.findall(r"LOG:  poll at (\S+)", world.server.log.read_text())))
@@ -158,7 +142,7 @@ def test_polls_pause_longer_when_the_server_answers_slowly(world):
     require(gaps[2] > 0.45, f"the seconds between polls were {gaps}")
 
 
-@scenario(since="1.7", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_a_delay_of_zero_does_not_make_a_loop_spin(world):
     times = {"handler": [], "effect": []}
 
@@ -177,7 +161,7 @@ def test_a_delay_of_zero_does_not_make_a_loop_spin(world):
         require(pause > 0.45, f"the {name} was tried again after {pause:.2f} seconds")
 
 
-@scenario(since="1.8", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_a_short_delay_is_honored_for_ten_tries(world):
     times = {"idem_letter": [], "idem_outbox": []}
 
@@ -208,7 +192,7 @@ def test_a_short_delay_is_honored_for_ten_tries(world):
         require(pause > 0.45, f"a late try in {table} came after {pause:.2f} seconds")
 
 
-@scenario(since="1.6", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_a_long_send_is_published_once(world):
     bodies = [str(number) for number in range(45)]
 
@@ -223,10 +207,11 @@ def test_a_long_send_is_published_once(world):
     expect(texts(runner), bodies)
 
 
-@scenario(since="1.6", any_runtime=True)
+@scenario(any_runtime=True)
 def test_what_is_being_published_stays_leased(world):
     gate = Gate()
-    world.sql("SELECT idem_claim('old', 'orders'); SELECT idem_send('out', 'by its duplicate')")
+    world.sql("SELECT idem_claim('old', 'orders'); SELECT idem_send('out', 'by its duplicate');"
+              " SELECT idem_finish()")
     # Soon a dispatcher would take it: after two timeouts, or in Node.js after a minute.
     is_node = world.runner_name in ("node", "kysely", "drizzle", "prisma")
     world.age("46 s" if is_node else "15 min")
@@ -243,7 +228,7 @@ def test_what_is_being_published_stays_leased(world):
     expect(len(gate.arrived), 2)
 
 
-@scenario(since="1.6", any_runtime=True)
+@scenario(any_runtime=True)
 def test_a_failure_waits_for_the_schedule_and_not_for_a_lease(world):
     offered = []
 
@@ -261,7 +246,7 @@ def test_a_failure_waits_for_the_schedule_and_not_for_a_lease(world):
     eventually(lambda: offered, ["first"] * 3 + ["second"])
 
 
-@scenario(since="1.6", any_edition=True)
+@scenario(any_edition=True)
 def test_a_publisher_overlaps_only_with_keys_or_the_option(world):
     gate = Gate()
     enqueue(world, "unkeyed", 3)
@@ -281,7 +266,7 @@ def test_a_publisher_overlaps_only_with_keys_or_the_option(world):
     expect(sum(world.unsent("taken IS TRUE").values()), 42)
 
 
-@scenario(since="1.6", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_a_relay_holds_only_so_many_bytes(world):
     gate = Gate()
     world.sql("SELECT idem_enqueue_text('orders', 'out', rpad(n::text, 6000000), NULL, n::text)"
@@ -293,7 +278,7 @@ def test_a_relay_holds_only_so_many_bytes(world):
     expect(world.value("SELECT count(taken) FROM idem_outbox"), 3)
 
 
-@scenario(since="1.6", adapters=True, any_edition=True)
+@scenario(adapters=True, any_edition=True)
 def test_a_relay_takes_at_read_committed(world):
     world.sql("""
         ALTER ROLE app SET default_transaction_isolation = serializable;
@@ -308,7 +293,7 @@ def test_a_relay_takes_at_read_committed(world):
     eventually(world.effects, ["read committed"])
 
 
-@scenario(since="1.6", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_results_and_the_oldest_age_are_measured(world):
     def handler(attempt):
         attempt.send(attempt.id.encode(), destination=attempt.id.split()[0])
@@ -326,37 +311,3 @@ def test_results_and_the_oldest_age_are_measured(world):
         "publishing": {"succeeded": 3, "failed": 1},
         "effects": {"email": {"succeeded": 1, "failed": 2}},
         "dropped": 0, "oldest_unsent_seconds": None})
-
-
-@scenario(since="1.6", any_edition=True)
-def test_an_older_inbox_is_served_and_refuses_what_it_cannot_keep(world):
-    refusals, offered = [], []
-
-    def send_both(tx, **fields):
-        try:
-            tx.send(b"keyed", properties={"ordering_key": "k"}, **fields)
-        except StepFailed as failure:
-            refusals.append(failure.error)
-        tx.send(b"first", **fields)
-        tx.send(b"second", **fields)
-
-    def fail_once(outgoing):
-        offered.append(outgoing.text)
-        if len(offered) == 1:
-            raise Raise()
-
-    make_inbox_older(world)
-    require("1.6" in world.create(mailer=Mailer(per_second=2)).start().error(), "no remedy")
-
-    runner = world.start(send_both, publish=fail_once, publish_timeout=600)
-    runner.handle("a").wait()
-    world.age("1 hour")
-    eventually(lambda: offered, ["first", "first", "second"])
-    runner.transaction(lambda tx: send_both(tx, sender="orders")).wait()
-    expect(["ALTER EXTENSION" in each for each in refusals], [True, True])
-
-    world.sql("""SELECT idem_claim('b', 'orders'),
-                   idem_send('payment', 'marked', '{"$idem_send": {"idempotency_key": "7"}}')""")
-    relay = world.start(relay=True, publish=True)
-    eventually(lambda: (sorted(texts(relay)), world.unsent("error ~ 'payment'")),
-               (["first", "second"], {"marked": True}))

@@ -24,7 +24,7 @@ def store(world: World, name: str, key: str | None) -> None:
         world.sql("SELECT idem_set_key(%s::text, 'orders', %s)", name, key)
 
 
-@scenario(since="1.10", inbox_since="1.10", edition="portable", any_runtime=True)
+@scenario(edition="portable", any_runtime=True)
 def test_run_due_looks_past_a_backlog_that_one_take_cannot_hold(world: World) -> None:
     # A take runs out of time at once, instead of after holding many thousands of messages.
     world.sql("""ALTER FUNCTION _idem_begin_take RENAME TO _idem_begin_long_take;
@@ -40,7 +40,7 @@ def test_run_due_looks_past_a_backlog_that_one_take_cannot_hold(world: World) ->
            (True, ["unrelated"]))
 
 
-@scenario(since="1.10", inbox_since="1.10", adapters=True)
+@scenario(adapters=True)
 def test_run_due_finds_a_line_that_one_take_does_not_wake(world: World) -> None:
     store(world, "first", "k")
     store(world, "second", "k")
@@ -49,11 +49,12 @@ def test_run_due_finds_a_line_that_one_take_does_not_wake(world: World) -> None:
     world.sql("SELECT FROM idem_retry_take('orders', 1000, '1 day')")
     world.sql("SELECT idem_settle('first', 'orders', 'letter', 'dismiss')")
     # Each leaves a newer note of its line, which a take reads first.
-    world.sql("SELECT idem_claim_retry(n::text, 'orders') FROM generate_series(1, 600) n")
+    world.sql("SELECT idem_claim_retry(n::text, 'orders') FROM generate_series(1, 600) n;"
+              " SELECT idem_finish()")
     expect((create(world, publish=True).run_due(AMPLE).wait(), world.effects()), (True, ["second"]))
 
 
-@scenario(since="1.10", inbox_since="1.10", any_edition=True)
+@scenario(any_edition=True)
 def test_run_due_waits_for_a_rate_only_while_a_message_needs_it(world: World) -> None:
     mailer = Mailer(per_second=1 / AMPLE, lease=LONG_LIMIT)
     relay = create(world, relay=True, publish=True, mailer=mailer)
@@ -65,7 +66,7 @@ def test_run_due_waits_for_a_rate_only_while_a_message_needs_it(world: World) ->
     expect((relay.run_due(LONG_LIMIT + 5).wait(), mailer.called()), (False, ["first"]))
 
 
-@scenario(since="1.10", inbox_since="1.10", any_edition=True)
+@scenario(any_edition=True)
 def test_run_due_returns_true_if_its_time_runs_out_with_nothing_left(world: World) -> None:
     gate = Gate()
     receive(world, "last")
@@ -74,7 +75,7 @@ def test_run_due_returns_true_if_its_time_runs_out_with_nothing_left(world: Worl
     expect((call.wait(), world.effects()), (True, ["last"]))
 
 
-@scenario(since="1.10", inbox_since="1.10", any_edition=True)
+@scenario(any_edition=True)
 def test_run_due_returns_false_for_what_has_become_due_too_late(world: World) -> None:
     gate = Gate()
     enqueue(world, "email", "slow")
@@ -86,7 +87,7 @@ def test_run_due_returns_false_for_what_has_become_due_too_late(world: World) ->
     expect((call.wait(), world.effects()), (False, []))
 
 
-@scenario(since="1.9", inbox_since="1.6", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_run_due_does_not_wait_for_locked_messages(world: World) -> None:
     receive(world, "locked")
     for text in ("locked", "behind"):
@@ -99,19 +100,8 @@ def test_run_due_does_not_wait_for_locked_messages(world: World) -> None:
         expect((runner.run_due(AMPLE).wait(), runner.tries, runner.published), (True, [], []))
 
 
-@scenario(since="1.10", inbox_since="1.10", any_edition=True, any_runtime=True)
-def test_run_due_works_for_a_role_that_cannot_ask_what_is_due(world: World) -> None:
-    world.sql("REVOKE ALL ON FUNCTION idem_has_due FROM app")
-    receive(world, "a")
-    enqueue(world, "out", "event")
-    runner = create(world, publish=True)
-    expect((runner.run_due(AMPLE).wait(), world.effects(), world.backlog("unsent")),
-           (True, ["a"], 0))
-    expect(runner.warnings(), [])
-
-
 # The other packages refuse such a relay.
-@scenario(since="1.10", any_edition=True, only=["python", "asyncio"])
+@scenario(any_edition=True, only=["python", "asyncio"])
 def test_run_due_warns_of_a_relay_that_can_deliver_nothing(world: World) -> None:
     enqueue(world, "out", "event")
     relay = create(world, relay=True)
@@ -150,7 +140,7 @@ def names(backlog: Iterable[Planned], *fates: str) -> list[str]:
 
 
 @pytest.mark.parametrize("seed", range(3))
-@scenario(since="1.10", inbox_since="1.10", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_run_due_takes_all_that_it_can_of_a_random_backlog(world: World, seed: int) -> None:
     dice, letters, outgoing = random.Random(seed), [], []
 

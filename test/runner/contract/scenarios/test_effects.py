@@ -45,7 +45,7 @@ def crash_while_mailing(world, names):
     eventually(world.backends, [])
 
 
-@scenario(since="1.5", quick=True, adapters=True)
+@scenario(quick=True, adapters=True)
 def test_an_effect_runs_once_after_the_commit(world):
     conflicts = ["CALL fail('40001')"]
 
@@ -78,7 +78,7 @@ def test_an_effect_runs_once_after_the_commit(world):
     expect((world.effects(), len(mailer.calls), world.backlog("unsent")), (["é", "é"], 2, 0))
 
 
-@scenario(since="1.5", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_an_effect_that_did_not_happen_is_retried_or_parked(world):
     refusals = {"for long": Raise("later"), "for ever": Raise("later", "over quota"),
                 "invalid": Raise("invalid", "no such mailbox")}
@@ -102,7 +102,7 @@ def test_an_effect_that_did_not_happen_is_retried_or_parked(world):
     expect((mailer.called(), mailer.questions), (["for ever", "invalid"], []))
 
 
-@scenario(since="1.5", edition="portable")
+@scenario(edition="portable")
 def test_after_a_crash_the_provider_is_asked(world):
     def deny(outgoing):
         expect((record(world, "lost", "attempt"), outgoing.idempotency_key), (2, key_of("lost")))
@@ -126,7 +126,7 @@ def test_after_a_crash_the_provider_is_asked(world):
     expect((mailer.called(), world.sql("TABLE idem_attention")), (["lost"], []))
 
 
-@scenario(since="1.5", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_a_slow_answer_holds_up_no_other_and_can_be_outdated(world):
     gate = Gate()
 
@@ -136,7 +136,8 @@ def test_a_slow_answer_holds_up_no_other_and_can_be_outdated(world):
 
     for name in ("slow", "other"):
         note = json.dumps({"$idem_send": {"idempotency_key": key_of(name)}})
-        world.sql(f"SELECT idem_claim('{name}', 'orders'), idem_send('email', '{name}', '{note}')")
+        world.sql(f"SELECT idem_claim('{name}', 'orders'), idem_send('email', '{name}', '{note}');"
+                  " SELECT idem_finish()")
     slow = f"effect:{key_of('slow')}"
     world.sql("SELECT idem_begin(%s, 'orders')", slow)
     world.age("1 hour")
@@ -153,7 +154,7 @@ def test_a_slow_answer_holds_up_no_other_and_can_be_outdated(world):
     expect((mailer.called(), list(world.unsent("id"))), (["other"], ["slow"]))
 
 
-@scenario(since="1.5", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_an_operator_settles_an_unknown_outcome(world):
     # A refusal within another error proves nothing: a fallback may have timed out after it.
     failures = {"lost": Raise(), "arrived": Raise(), "cause": Raise("later", within="cause"),
@@ -181,7 +182,7 @@ def test_an_operator_settles_an_unknown_outcome(world):
     expect(mailer.called(), sorted([*names, "lost"]))
 
 
-@scenario(since="1.5", any_runtime=True)
+@scenario(any_runtime=True)
 def test_effects_imported_after_a_restore_are_not_repeated(world):
     # The backup has a message in each state.
     world.tighten()
@@ -212,7 +213,7 @@ def test_effects_imported_after_a_restore_are_not_repeated(world):
     expect((mailer.called(), world.sql("TABLE idem_attention")), (["new"], []))
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(any_edition=True)
 def test_a_slow_effect_keeps_its_lease_and_counts_when_it_ends(world):
     gate = Gate()
     mailer = Mailer({"slow": gate}, lease=SHORT_LIMIT)
@@ -232,7 +233,7 @@ def test_a_slow_effect_keeps_its_lease_and_counts_when_it_ends(world):
     eventually(runner.status, "ready")
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(any_edition=True)
 def test_a_result_is_recorded_after_an_outage_and_before_a_stop(world):
     outage, stop = Gate(), Gate()
     mailer = Mailer({"outage": outage, "stop": stop}, lease=600)
@@ -257,7 +258,7 @@ def test_a_result_is_recorded_after_an_outage_and_before_a_stop(world):
     expect(mailer.called(), ["outage", "stop"])
 
 
-@scenario(since="1.7", any_edition=True, only=["python", "asyncpg", "node", "dotnet"])
+@scenario(any_edition=True, only=["python", "asyncpg", "node", "dotnet"])
 def test_a_database_that_allows_no_connections_has_not_taken_the_record(world):
     """Both are SQLSTATE 55000."""
     gate = Gate()
@@ -273,7 +274,7 @@ def test_a_database_that_allows_no_connections_has_not_taken_the_record(world):
     eventually(lambda: (record(world, "a"), runner.logged("twice")), ("completed", []))
 
 
-@scenario(since="1.5", any_runtime=True)
+@scenario(any_runtime=True)
 def test_an_effect_begins_only_once_a_failover_would_remember_it(world):
     def mail_after_an_event(attempt):
         attempt.send()
@@ -306,7 +307,7 @@ def test_an_effect_begins_only_once_a_failover_would_remember_it(world):
     expect(mailer.called(), ["a"])
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(any_edition=True)
 def test_act_in_a_handler_points_to_effects(world):
     errors = []
 
@@ -326,7 +327,7 @@ def test_act_in_a_handler_points_to_effects(world):
     expect(world.effects(), ["a", "b"])
 
 
-@scenario(since="1.5", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_a_duplicate_during_an_effect_is_no_failure(world):
     gate = Gate()
     mailer = Mailer(gate, lease=600)
@@ -339,7 +340,7 @@ def test_a_duplicate_during_an_effect_is_no_failure(world):
     expect((len(mailer.calls), [text for level, text in runner.log if level != "info"]), (1, []))
 
 
-@scenario(since="1.6", any_runtime=True)
+@scenario(any_runtime=True)
 def test_a_message_for_an_effect_never_goes_to_the_broker(world):
     def handler(attempt):
         mail_id(attempt)
@@ -372,7 +373,7 @@ def test_a_message_for_an_effect_never_goes_to_the_broker(world):
     require("receipt 7" in [each.idempotency_key for each in mailer.calls], "the key was lost")
 
 
-@scenario(since="1.6", any_runtime=True)
+@scenario(any_runtime=True)
 def test_the_answer_of_the_provider_stays(world):
     def wait_for_a_try():
         tries = world.unsent("coalesce(tries, 0)")
@@ -397,7 +398,7 @@ def test_the_answer_of_the_provider_stays(world):
     expect((mailer.called(), len(mailer.questions) >= 3), (sorted(answers), True))
 
 
-@scenario(since="1.6", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_an_effect_can_say_when_to_try_again(world):
     def wait_for_hours(hours):
         eventually(lambda: world.unsent("round(extract(epoch FROM due_at - now()) / 3600)"),
@@ -416,7 +417,7 @@ def test_an_effect_can_say_when_to_try_again(world):
     expect(mailer.called(), ["a", "a"])
 
 
-@scenario(since="1.6", any_edition=True)
+@scenario(any_edition=True)
 def test_an_effect_keeps_to_its_concurrency(world):
     gate, names = Gate(), [f"m{number}" for number in range(6)]
     mailer = Mailer(gate, concurrency=2, lease=600)
@@ -432,7 +433,7 @@ def test_an_effect_keeps_to_its_concurrency(world):
     eventually(mailer.called, names)
 
 
-@scenario(since="1.7", any_edition=True)
+@scenario(any_edition=True)
 def test_an_overdue_effect_with_a_limit_is_logged_and_not_stuck(world):
     gate = Gate()
     runner = start(world, Mailer(gate, concurrency=2, lease=600), publish_timeout=1, slots=1)
@@ -443,7 +444,7 @@ def test_an_overdue_effect_with_a_limit_is_logged_and_not_stuck(world):
     eventually(lambda: (record(world, "a"), world.backlog("unsent")), ("completed", 0))
 
 
-@scenario(since="1.8", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_the_status_names_an_effect_whose_calls_are_all_overdue(world):
     gates = {"a": Gate(), "b": Gate()}
     runner = start(world, Mailer(gates, concurrency=2, lease=600), publish_timeout=1, slots=1)
@@ -457,7 +458,7 @@ def test_the_status_names_an_effect_whose_calls_are_all_overdue(world):
     eventually(lambda: runner.status("detail"), None)
 
 
-@scenario(since="1.7", any_edition=True)
+@scenario(any_edition=True)
 def test_a_busy_runner_leaves_a_relay_its_share_of_a_limit(world):
     mailer = Mailer(lambda _: time.sleep(0.2), concurrency=1)
     world.sql("SELECT idem_register('web', owner => 'app')")
@@ -473,7 +474,7 @@ def test_a_busy_runner_leaves_a_relay_its_share_of_a_limit(world):
     wait_until(lambda: len(mailer.calls) > place + 2)
 
 
-@scenario(since="1.6", any_edition=True)
+@scenario(any_edition=True)
 def test_an_effect_keeps_to_its_rate(world):
     def handler(attempt):
         attempt.send(attempt.id.encode(), destination=attempt.id.split()[0])
@@ -490,7 +491,7 @@ def test_an_effect_keeps_to_its_rate(world):
         require(moment >= started + number // 2, f"call {number + 1} came too early")
 
 
-@scenario(since="1.10", inbox_since="1.6", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_a_late_duplicate_performs_the_effect_whose_lease_it_has_renewed(world):
     mailer = Mailer(lease=600)
     without_effects = world.start(lambda attempt: attempt.send(b"receipt", destination="email"))

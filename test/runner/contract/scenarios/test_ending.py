@@ -14,7 +14,7 @@ def does(*steps):
     return handler
 
 
-@scenario(adapters=True, since="1.11", inbox_since="1.6")
+@scenario(adapters=True)
 def test_a_handler_that_goes_on_after_its_transaction_is_parked(world):
     world.tighten()
     world.retry_at_once()
@@ -41,7 +41,7 @@ def test_a_handler_that_rolls_back_and_fails_is_retried(world):
     eventually(world.effects, ["passing"])
 
 
-@scenario(since="1.11", inbox_since="1.6", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_a_send_under_another_message_keeps_the_error_of_the_server(world):
     send = world.value("SELECT format('%%s.idem_send', relnamespace::regnamespace) FROM pg_class"
                        " WHERE relname = %s", "idem_outbox")
@@ -50,7 +50,7 @@ def test_a_send_under_another_message_keeps_the_error_of_the_server(world):
     expect(world.letters("error ~ 'holds no claim'"), {"astray": True})
 
 
-@scenario(since="1.12", any_edition=True)
+@scenario(any_edition=True)
 def test_a_handlers_own_2d000_is_not_taken_for_the_guards(world):
     def handler(attempt):
         if attempt.try_number == 1:
@@ -63,7 +63,7 @@ def test_a_handlers_own_2d000_is_not_taken_for_the_guards(world):
     eventually(world.effects, ["a"])
 
 
-@scenario(since="1.12", inbox_since="1.6", any_runtime=True)
+@scenario(any_runtime=True)
 def test_a_parked_message_keeps_the_handlers_error(world):
     def wraps(attempt):
         try:
@@ -82,7 +82,7 @@ def test_a_parked_message_keeps_the_handlers_error(world):
             "wraps": ["ended the", "holds no claim", "outer"]})
 
 
-@scenario(since="1.11", inbox_since="1.6", any_edition=True)
+@scenario(any_edition=True)
 def test_a_savepoint_is_the_remedy_for_a_rollback(world):
     write = "INSERT INTO effect (message_id) VALUES ('undone')"
     world.tighten()

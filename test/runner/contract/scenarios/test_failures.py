@@ -99,19 +99,8 @@ def test_a_handler_that_ends_its_transaction_is_noticed(world):
     require("half done" in world.letters("payload").values(), "the commit was not reported")
 
 
-@scenario(edition="extension", adapters=True)
-def test_the_inboxs_guards_are_satisfied(world):
-    world.sql("ALTER ROLE app SET idem_inbox.require_finish = on")
-    world.sql("ALTER ROLE app SET idem_inbox.lone_claim = error")
-    runner = world.start({"commits": "COMMIT"})
-    finish([runner.handle("new"), runner.receive("stored"), runner.handle("commits")])
-    eventually(world.effects, ["new", "stored"])
-    expect(list(world.letters()), ["commits"])
-
-
-@scenario(edition="portable", adapters=True, since="1.6")
-def test_the_portable_guard_is_satisfied(world):
-    world.sql("UPDATE idem_setting SET require_finish = true")
+@scenario(adapters=True)
+def test_the_guard_is_satisfied(world):
     runner = world.start({"commits": "COMMIT", "checks": "SET CONSTRAINTS ALL IMMEDIATE"})
     for name in ("new", "checks", "next", "commits"):
         runner.handle(name).wait()
@@ -120,7 +109,7 @@ def test_the_portable_guard_is_satisfied(world):
     expect(list(world.letters()), ["commits"])
 
 
-@scenario(any_edition=True, since="1.6")
+@scenario(any_edition=True)
 def test_a_letter_that_is_erased_during_its_try_stays_erased(world):
     with world.server.connect() as operator:
         world.sql("SELECT pg_advisory_lock(1)")

@@ -11,7 +11,7 @@ def levels(runner, part):
     return [level for level, _ in runner.logged(part)]
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(any_edition=True)
 def test_the_status_follows_the_database_and_each_source(world):
     runner = world.create()
     expect(runner.status(), "starting")
@@ -38,7 +38,7 @@ def test_the_status_follows_the_database_and_each_source(world):
     expect(runner.status(), "stopped")
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(any_edition=True)
 def test_abandoned_handlers_make_a_runner_stuck(world):
     gate = Gate()
     runner = world.start(gate, slots=2, time_limit=SHORT_LIMIT)
@@ -52,7 +52,7 @@ def test_abandoned_handlers_make_a_runner_stuck(world):
     eventually(runner.status, "ready")
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(any_edition=True)
 def test_a_host_starts_while_the_database_is_away(world):
     world.server.crash()
     runner = world.create()
@@ -76,7 +76,7 @@ def test_a_host_starts_while_the_database_is_away(world):
 
 
 # relay() calls start(). In Node.js only relay() itself has this effect, which its own tests cover.
-@scenario(since="1.10", any_edition=True, only=["python", "asyncio"])
+@scenario(any_edition=True, only=["python", "asyncio"])
 def test_a_webhook_waits_only_for_the_first_attempt_of_a_start(world):
     world.network.is_silent = True
     runner = world.create(time_limit=600)
@@ -93,7 +93,7 @@ def test_a_webhook_waits_only_for_the_first_attempt_of_a_start(world):
     runner.receive("again").wait()
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(any_edition=True)
 def test_try_once_runs_only_the_handler(world):
     def handler(attempt):
         attempt.send(b"", {"a": "b"}, properties={"type": "reserved"})

@@ -82,7 +82,7 @@ def alarms(world):
                 WHERE fires"""))}
 
 
-@scenario(since="1.14", inbox_since="1.6", quick=True)
+@scenario(quick=True)
 def test_an_email_goes_out_once_after_an_error(world):
     world.tighten()
     world.sql("SELECT idem_set_schedule('orders', '200 ms', '200 ms')")
@@ -101,7 +101,7 @@ def test_an_email_goes_out_once_after_an_error(world):
             if level == "error" or "operator" in text or "sweeper" in text], [])
 
 
-@scenario(since="1.14", inbox_since="1.6", any_runtime=True)
+@scenario(any_runtime=True)
 def test_a_runner_and_a_relay_never_repeat_the_same_call(world):
     world.sql("SELECT idem_set_schedule('orders', '200 ms', '200 ms')")
     names = [f"m{number}" for number in range(10)]
@@ -120,7 +120,7 @@ def test_a_runner_and_a_relay_never_repeat_the_same_call(world):
     expect(relay.logged("twice") + runner.logged("twice"), [])
 
 
-@scenario(since="1.14", inbox_since="1.6", any_runtime=True)
+@scenario(any_runtime=True)
 def test_a_call_that_a_crash_has_interrupted_is_repeated_after_its_lease(world):
     retry_for_days(world)
     gate = Gate()
@@ -140,7 +140,7 @@ def test_a_call_that_a_crash_has_interrupted_is_repeated_after_its_lease(world):
     expect((provider.sent, provider.count_calls("a")), (["a"], 2))
 
 
-@scenario(since="1.14", inbox_since="1.6", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_a_hopeless_email_holds_back_only_its_key_and_is_parked(world):
     world.sql("SELECT idem_set_schedule('orders', '200 ms', '200 ms')")
     provider = Provider({"a.1": [503, "lost", 503, "ok"], "bad.1": [500]})
@@ -159,7 +159,7 @@ def test_a_hopeless_email_holds_back_only_its_key_and_is_parked(world):
     expect((len(provider.sent), provider.sent[3:]), (5, ["bad.1", "bad.2"]))
 
 
-@scenario(since="1.14", inbox_since="1.6", any_runtime=True)
+@scenario(any_runtime=True)
 def test_no_call_is_repeated_once_the_provider_may_have_forgotten_its_key(world):
     retry_for_days(world)
     provider = Provider({"error": ["lost", 503], "later": ["lost", 429], "void": ["lost", 422]})
@@ -183,7 +183,7 @@ def test_no_call_is_repeated_once_the_provider_may_have_forgotten_its_key(world)
     require("HTTP 503" in world.unsent("error")["error"], "the answer was overwritten")
 
 
-@scenario(since="1.14", inbox_since="1.6", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_the_provider_is_asked_after_the_window_but_never_during_a_lease(world):
     retry_for_days(world)
     provider = Provider({"arrived": ["lost", 503], "missing": [503]}, can_be_asked=True, lease=HOUR)
@@ -198,7 +198,7 @@ def test_the_provider_is_asked_after_the_window_but_never_during_a_lease(world):
     expect((sorted(provider.sent), len(provider.questions)), (["arrived", "missing"], 2))
 
 
-@scenario(since="1.14", inbox_since="1.6", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_only_a_repetition_s_own_refusal_delays_or_parks_it(world):
     retry_for_days(world)
     provider = Provider({"later": [503, Raise("later", after=2 * HOUR)],
@@ -209,7 +209,7 @@ def test_only_a_repetition_s_own_refusal_delays_or_parks_it(world):
            {"later": 2, "wrapped": 0})
 
 
-@scenario(since="1.14", inbox_since="1.9", any_runtime=True)
+@scenario(any_runtime=True)
 def test_a_restore_does_not_restart_the_window(world):
     retry_for_days(world)
     provider = Provider({"before": ["lost", 503], "after": [429, "lost", 503]})
@@ -228,7 +228,7 @@ def test_a_restore_does_not_restart_the_window(world):
     expect(attempts(world, "state"), {"after": None})
 
 
-@scenario(since="1.14", inbox_since="1.14", any_runtime=True)
+@scenario(any_runtime=True)
 def test_an_operator_is_needed_only_if_no_repetition_will_come(world):
     def settle_as_suggested():
         for statement in attempts(world, "resolve").values():
@@ -275,7 +275,7 @@ def test_an_operator_is_needed_only_if_no_repetition_will_come(world):
     expect((alarms(world), world.backlog("unsent"), provider.sent), (set(), 0, []))
 
 
-@scenario(since="1.15", inbox_since="1.14", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_no_error_is_long_enough_to_hide_what_comes_next(world):
     def second_lines():
         return {re.sub("effect:[-0-9a-f]{36}", "effect:KEY", error.partition("\n")[2])
@@ -312,7 +312,7 @@ def test_no_error_is_long_enough_to_hide_what_comes_next(world):
     expect_readable_answers()
 
 
-@scenario(since="1.14", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_a_window_must_be_finite_and_exceed_twice_the_lease(world):
     for window in (0.001, 1200, 1e9):
         runner = world.launch(mail_id)

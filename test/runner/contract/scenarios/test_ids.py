@@ -2,7 +2,7 @@
 from harness import Raise, eventually, expect, finish, names_option, require, scenario
 
 
-@scenario(since="1.5", edition="portable", any_runtime=True)
+@scenario(edition="portable", any_runtime=True)
 def test_find_id_comes_before_the_messages_own_id(world):
     runner = world.start({"fails": Raise()}, find_id="id")
     for own, found in [(None, "a"), ("ignored", "a"), ("own", ""), (None, "fails"),
@@ -16,7 +16,7 @@ def test_find_id_comes_before_the_messages_own_id(world):
     require(runner.logged(substitute), "the log does not name the substitute id")
 
 
-@scenario(since="1.5", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_a_replay_processes_messages_under_their_real_ids(world):
     world.tighten()
     careless = world.start()
@@ -44,7 +44,7 @@ def test_a_replay_processes_messages_under_their_real_ids(world):
     expect((len(runner.tries), world.backlog("mismatches")), (4, 0))
 
 
-@scenario(since="1.5", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_messages_without_an_id_keep_their_order_for_a_replay(world):
     names = [f"m{number}" for number in range(30)]
     runner = world.start()

@@ -24,7 +24,7 @@ def lines(world, column="state"):
     return dict(world.sql(f"SELECT message_id::text, {column} FROM idem_keyed_letters"))
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(any_edition=True)
 def test_a_keys_messages_wait_for_each_other_without_a_slot(world):
     handling, publishing, names = Gate(), Gate(), series("a", 20)
 
@@ -44,7 +44,7 @@ def test_a_keys_messages_wait_for_each_other_without_a_slot(world):
     expect((world.history("a"), [each.text for each in runner.published]), (names, names))
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(any_edition=True)
 def test_a_letter_is_not_overtaken_while_it_publishes(world):
     gate = Gate()
 
@@ -71,7 +71,7 @@ def test_a_letter_is_not_overtaken_while_it_publishes(world):
     expect(published("a") + published("b"), names)
 
 
-@scenario(since="1.5", adapters=True)
+@scenario(adapters=True)
 def test_a_failure_holds_back_its_key_until_an_operator_acts(world):
     world.tighten()
     handlers = {"a1": Raise(), "b1": Raise("invalid")}
@@ -95,7 +95,7 @@ def test_a_failure_holds_back_its_key_until_an_operator_acts(world):
            [(2, "a"), (1, "a"), (1, "a"), (1, "a")])
 
 
-@scenario(since="1.5", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_every_language_stores_a_key_alike(world):
     def digest(data):
         return "sha256:" + hashlib.sha256(data).hexdigest()
@@ -111,7 +111,7 @@ def test_every_language_stores_a_key_alike(world):
     expect(world.letters("headers ->> '$idem_key'"), expected | {"empty": None})
 
 
-@scenario(since="1.5", edition="portable", any_runtime=True)
+@scenario(edition="portable", any_runtime=True)
 def test_a_message_without_a_usable_key_or_size_is_parked(world):
     large = {"large": "x" * 2 ** 20}
     runner = world.start({"a1": Raise(), "b1": Raise()}, find_key="key")
@@ -127,7 +127,7 @@ def test_a_message_without_a_usable_key_or_size_is_parked(world):
     require(names_option(world.letters("error")["throws"], "find_key"), "an unclear error")
 
 
-@scenario(since="1.5", any_edition=True, only=["asyncio", "dotnet"])
+@scenario(any_edition=True, only=["asyncio", "dotnet"])
 def test_nothing_overtakes_a_cancelled_call(world):
     gate, names = Gate(), ["a1", "a2", "a3"]
     runner = world.start({"a1": gate}, time_limit=600)
@@ -143,7 +143,7 @@ def test_nothing_overtakes_a_cancelled_call(world):
     expect(world.history(), names)
 
 
-@scenario(since="1.5", edition="portable")
+@scenario(edition="portable")
 def test_a_key_moves_to_another_replica_in_order(world):
     gate, names = Gate(), series("a", 5)
     world.retry_at_once()
@@ -160,7 +160,7 @@ def test_a_key_moves_to_another_replica_in_order(world):
     eventually(lambda: world.history("a"), names)
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(any_edition=True)
 def test_a_key_costs_no_round_trip(world):
     def round_trips(name, **fields):
         before = sum(link.round_trips for link in world.network.links)
@@ -176,7 +176,7 @@ def test_a_key_costs_no_round_trip(world):
     require(min(keyed) <= min(plain), f"{keyed} round trips with a key, and {plain} without")
 
 
-@scenario(since="1.5", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_a_line_drains_faster_than_the_runner_polls(world):
     names = series("a", 130)  # At one a second, they would outlast the suite's timeout.
     for name in names:
@@ -186,7 +186,7 @@ def test_a_line_drains_faster_than_the_runner_polls(world):
     eventually(world.history, names)
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(any_edition=True)
 def test_deliveries_catch_up_with_stored_redeliveries(world):
     handlers = {"z1": Raise()}
 
@@ -269,7 +269,7 @@ def deliver_until_caught_up(world, runner, names, step):
     require(len(world.history("b")) > prefetch + 2, "the other key waited for the line's end")
 
 
-@scenario(since="1.6", any_edition=True)
+@scenario(any_edition=True)
 def test_a_busy_line_catches_up_while_other_keys_go_on(world):
     handler = Turnstile(world)
     runner = world.start(handler, time_limit=600)
@@ -280,7 +280,7 @@ def test_a_busy_line_catches_up_while_other_keys_go_on(world):
     eventually(lambda: world.history("a"), [name for name in names if name[0] == "a"])
 
 
-@scenario(since="1.6", adapters=True)
+@scenario(adapters=True)
 def test_a_line_catches_up_while_another_replica_drains_it(world):
     take = "SELECT message_id::text FROM idem_retry_take('orders', 1, '1 hour')"
     world.tighten()
@@ -304,7 +304,7 @@ def test_a_line_catches_up_while_another_replica_drains_it(world):
     eventually(lambda: world.history("a"), [name for name in names if name[0] == "a"])
 
 
-@scenario(since="1.6", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_no_delivery_waits_for_a_line_that_has_stopped(world):
     hanging = Gate()
     handlers = {"a0": Raise(), "a1": Raise("invalid"), "a3": hanging}
@@ -321,7 +321,7 @@ def test_no_delivery_waits_for_a_line_that_has_stopped(world):
     expect((world.history(), len(lines(world))), (["a0", "a2"], 25))
 
 
-@scenario(since="1.6", any_edition=True)
+@scenario(any_edition=True)
 def test_a_moving_line_delays_neither_a_webhook_nor_a_stop(world):
     handler = Turnstile(world)
     runner = world.start(handler, time_limit=600, grace=0)
@@ -348,7 +348,7 @@ def test_a_moving_line_delays_neither_a_webhook_nor_a_stop(world):
     eventually(world.history, [*names, *ahead, "a, webhook", *behind])
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(any_edition=True)
 def test_one_slot_keeps_the_order_without_keys(world):
     gate, names = Gate(), series("m", 24)
     for name in names[:4]:  # An earlier process has left these.
@@ -368,7 +368,7 @@ def test_one_slot_keeps_the_order_without_keys(world):
     expect(world.history(), names)
 
 
-@scenario(since="1.5", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_one_slot_keeps_the_order_through_an_outage(world):
     publishing, names = Gate(), series("m", 8)
     runner = world.start({names[0]: lambda attempt: attempt.send()}, publish=publishing, slots=1,
@@ -385,7 +385,7 @@ def test_one_slot_keeps_the_order_through_an_outage(world):
     expect(world.history(), names)
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(any_edition=True)
 def test_keys_stay_in_order_through_random_failures(world):
     chance = random.Random(1)
     names = [f"{chance.choice('abcde')}{number}" for number in chance.sample(range(1000), 80)]
@@ -416,24 +416,7 @@ def test_keys_stay_in_order_through_random_failures(world):
         expect(world.history(key), [name for name in names if name[0] == key])
 
 
-@scenario(since="1.5", quick=True, edition="portable", any_runtime=True)
-def test_an_inbox_without_keys_is_refused_with_the_remedy(world):
-    # With INBOX set to release 1.4, they are really missing.
-    world.sql("DROP FUNCTION IF EXISTS idem_set_key, idem_claim_in_order")
-    runner = world.create(find_key="key")
-    errors = [runner.start().error()]
-    runner.create().wait()
-    runner.call("require_keys").wait()
-    errors.append(runner.start().error())
-    runner.create().wait()
-    runner.start().wait()
-    errors += [runner.handle("a1", key="a").error(), runner.receive("a2", key="a").error()]
-    expect([error for error in errors if "1.5" not in error], [])
-    runner.handle("no key").wait()
-    expect((world.effects(), world.sql("TABLE idem_letter")), (["no key"], []))
-
-
-@scenario(since="1.10", inbox_since="1.5", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_a_copy_of_a_held_message_with_another_key_waits_for_the_line(world):
     handler = {"a1": Raise("invalid")}
     runner = world.start(handler)

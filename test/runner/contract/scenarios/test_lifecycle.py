@@ -71,7 +71,7 @@ def test_start_waits_for_a_missing_grant(world):
     expect_start_to_wait(world, "idem_fail", "SELECT idem_grant('app', 'consumer')")
 
 
-@scenario(since="1.10", inbox_since="1.6", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_a_role_without_grants_is_not_taken_for_an_old_inbox(world):
     world.sql('REVOKE ALL ON ALL FUNCTIONS IN SCHEMA "In box" FROM app')
     mailer = Mailer(concurrency=1)
@@ -85,7 +85,7 @@ def test_a_role_without_grants_is_not_taken_for_an_old_inbox(world):
     eventually(mailer.called, ["receipt"])
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(any_edition=True)
 def test_the_log_gives_the_servers_hint_for_anothers_consumer(world):
     runner = world.start()
     world.sql("SELECT idem_register('orders', owner => 'postgres')")

@@ -125,7 +125,6 @@ def test_letters_whose_process_died_run_one_at_a_time(world):
     eventually(world.effects, ["healthy", *suspects])
 
 
-@scenario(since="1.5")
 def test_a_commit_that_hangs_is_not_blamed_on_the_handler(world):
     # COMMIT runs this cursor's query.
     runner = world.start("DECLARE slow CURSOR WITH HOLD FOR SELECT pg_sleep(600)",
@@ -138,7 +137,7 @@ def test_a_commit_that_hangs_is_not_blamed_on_the_handler(world):
     expect(world.effects(), [])
 
 
-@scenario(since="1.6", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_a_body_too_large_to_park_is_refused_without_being_sent(world):
     body = b"\xff" * 2 ** 26  # Each of these bytes is escaped as four.
     runner = world.start(Raise(), find_key="key")
@@ -150,7 +149,7 @@ def test_a_body_too_large_to_park_is_refused_without_being_sent(world):
     require("too long" not in world.server.log.read_text(), "the server had to refuse the body")
 
 
-@scenario(since="1.5", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_a_webhook_learns_of_an_outage_even_if_it_is_too_large_to_store(world):
     runner = world.start()
     world.server.crash()
@@ -160,7 +159,8 @@ def test_a_webhook_learns_of_an_outage_even_if_it_is_too_large_to_store(world):
 @scenario(any_runtime=True)
 def test_a_large_body_has_the_fingerprint_that_the_server_computes(world):
     size = 2 ** 24 + 1
-    world.sql("SELECT idem_claim('a', 'orders', idem_fingerprint(repeat('x', %s)::bytea))", size)
+    world.sql("SELECT idem_claim('a', 'orders', idem_fingerprint(repeat('x', %s)::bytea)),"
+              " idem_finish()", size)
     runner = world.start()
     runner.handle("a", b"x" * size).wait()
     expect((runner.tried(), world.letters()), ([], {}))

@@ -13,7 +13,7 @@ def wait_behind(world, session):
     wait_until(lambda: world.backends(f"{session.info.backend_pid} = ANY (pg_blocking_pids(pid))"))
 
 
-@scenario(since="1.12", inbox_since="1.9", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 @pytest.mark.parametrize("decision", DECISIONS)
 def test_a_round_with_a_failure_and_a_success_does_not_deadlock(world, decision):
     def handler(attempt):

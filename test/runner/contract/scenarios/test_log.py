@@ -28,7 +28,7 @@ def levels(runner, part):
     return [level for level, _ in runner.logged(part)]
 
 
-@scenario(since="1.10", inbox_since="1.5", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_the_lines_about_a_failed_message(world):
     def lose_the_commit(attempt):
         world.link_of(attempt).loses_commit = True
@@ -51,7 +51,7 @@ def test_the_lines_about_a_failed_message(world):
     expect_line(world, runner, "was parked again", "substitute:older")
 
 
-@scenario(since="1.10", inbox_since="1.6", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_the_lines_about_an_outgoing_message(world):
     def handler(attempt):
         attempt.send(attempt.id.encode(), destination="out" if attempt.id == "astray" else "email")
@@ -73,7 +73,7 @@ def test_the_lines_about_an_outgoing_message(world):
     expect(runner.logged("unknown"), [])
 
 
-@scenario(since="1.10", any_edition=True)
+@scenario(any_edition=True)
 def test_an_effect_that_times_out_is_logged_as_unknown(world):
     timeout, gate = Raise(text="timed out after DATA"), Gate()
     mailers = {"email": Mailer(timeout, lease=600), "slow": Mailer(gate, lease=600),
@@ -91,7 +91,7 @@ def test_an_effect_that_times_out_is_logged_as_unknown(world):
     expect_line(world, runner, "is still running", "unknown until it ends")
 
 
-@scenario(since="1.14", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_the_line_about_an_effect_that_will_be_repeated(world):
     mailer = Mailer(Raise(), idempotency_window=86400)
     runner = world.start(lambda attempt: attempt.send(destination="email"), mailer=mailer)
@@ -101,7 +101,7 @@ def test_the_line_about_an_effect_that_will_be_repeated(world):
     expect_line(world, runner, "was not published")
 
 
-@scenario(since="1.10", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_each_message_that_may_have_killed_a_process_is_named_before_its_try(world):
     def crash():
         world.sql("SELECT idem_retry_take('orders', 10, '1 ms')")
@@ -130,7 +130,7 @@ def send_keyed(attempt):
                  properties={"ordering_key": attempt.id, "is_effect": attempt.id == "marked"})
 
 
-@scenario(since="1.11", inbox_since="1.6", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_a_keyed_send_that_nothing_takes_gets_one_warning(world):
     mailer, row = Mailer(lease=600), "waits for a relay and holds back its key"
     runner = world.start(send_keyed, mailer=mailer)
@@ -145,7 +145,7 @@ def test_a_keyed_send_that_nothing_takes_gets_one_warning(world):
     wait_until(lambda: [each.destination for each in relay.published].count("emial") == 2)
 
 
-@scenario(since="1.11", inbox_since="1.6", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_registering_the_mistyped_name_too_performs_the_stored_effects(world):
     def handler(attempt):
         attempt.send(attempt.id.encode(), destination=attempt.body.decode(),
@@ -165,7 +165,7 @@ def test_registering_the_mistyped_name_too_performs_the_stored_effects(world):
     expect(mailer.called(), ["behind", "keyed", "unkeyed"])
 
 
-@scenario(since="1.10", inbox_since="1.6", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 @pytest.mark.parametrize("has_both", [False, True])
 def test_a_keyed_send_is_no_mistake_with_a_publisher_or_without_effects(world, has_both):
     runner = world.start(send_keyed, publish=has_both, mailer=Mailer() if has_both else None)

@@ -12,7 +12,11 @@ CALLS = "SELECT coalesce(pg_sequence_last_value('public.calls'), 0)"
 
 
 def add_old_records(world: World, count: int) -> None:
-    world.sql("SELECT count(idem_claim(n::text, 'orders')) FROM generate_series(1, %s) n", count)
+    if world.edition == "extension":  # or its worker could remove them
+        world.sql("ALTER SYSTEM SET idem_inbox.worker = off")
+        world.sql("SELECT pg_reload_conf()")
+    world.sql("SELECT idem_claim(n::text, 'orders'), idem_finish() FROM generate_series(1, %s) n",
+              count)
     world.age("30 days")
 
 
@@ -35,7 +39,7 @@ def replace_step(world: World, body: str) -> None:
         END $$""")
 
 
-@scenario(since="1.10", adapters=True)
+@scenario(adapters=True)
 def test_maintain_removes_old_records(world: World) -> None:
     add_old_records(world, 10)
     allow(world)
@@ -48,7 +52,7 @@ def test_maintain_removes_old_records(world: World) -> None:
     expect((world.effects(), runner.warnings()), (["new"], []))
 
 
-@scenario(since="1.10", any_runtime=True)
+@scenario(any_runtime=True)
 def test_replicas_and_the_worker_maintain_one_inbox(world: World) -> None:
     add_old_records(world, 30_000)
     allow(world)
@@ -65,7 +69,7 @@ def test_replicas_and_the_worker_maintain_one_inbox(world: World) -> None:
 
 
 @pytest.mark.parametrize("last", ["nothing", "waiting"])
-@scenario(since="1.10", edition="portable", any_runtime=True)
+@scenario(edition="portable", any_runtime=True)
 def test_run_due_takes_each_maintenance_step_alone_and_last(world: World, last: str) -> None:
     replace_step(world, f"RETURN ('{{packed, merged, expired, vacuumed, {last}}}'::text[])[n]")
     world.sql("ALTER ROLE app SET default_transaction_isolation = serializable")
@@ -76,7 +80,7 @@ def test_run_due_takes_each_maintenance_step_alone_and_last(world: World, last: 
            [(5, "read committed", 2)])
 
 
-@scenario(since="1.10", edition="portable")
+@scenario(edition="portable")
 def test_endless_maintenance_shares_a_single_slot(world: World) -> None:
     def count_steps(_: Callback) -> None:
         before = world.value(CALLS)
@@ -96,7 +100,7 @@ def test_endless_maintenance_shares_a_single_slot(world: World) -> None:
     expect((steps_meanwhile, runner.warnings()), ([0, 0], []))
 
 
-@scenario(since="1.10", edition="portable")
+@scenario(edition="portable")
 def test_run_due_leaves_endless_maintenance_to_its_next_call(world: World) -> None:
     def has_gone_on() -> bool:
         before = world.value(CALLS)
@@ -112,7 +116,7 @@ def test_run_due_leaves_endless_maintenance_to_its_next_call(world: World) -> No
 
 @pytest.mark.parametrize("failure", ["RAISE 'planned failure'", "CALL public.hang()"],
                          ids=["raises", "hangs"])
-@scenario(since="1.10", edition="portable")
+@scenario(edition="portable")
 def test_a_failed_maintenance_step_is_only_logged(world: World, failure: str) -> None:
     replace_step(world, failure)
     world.retry_at_once()
@@ -124,7 +128,7 @@ def test_a_failed_maintenance_step_is_only_logged(world: World, failure: str) ->
     expect([level for level, _ in runner.logged("a maintenance step failed")], ["warning"])
 
 
-@scenario(since="1.10", edition="extension", any_runtime=True)
+@scenario(edition="extension", any_runtime=True)
 def test_maintenance_goes_on_once_its_right_is_granted(world: World) -> None:
     add_old_records(world, 10)
     runner = world.start(maintain=True)
@@ -137,7 +141,7 @@ def test_maintenance_goes_on_once_its_right_is_granted(world: World) -> None:
     require("grant this role EXECUTE on idem_maintain()" in warning, warning)
 
 
-@scenario(since="1.10", edition="portable", any_runtime=True)
+@scenario(edition="portable", any_runtime=True)
 def test_a_relay_says_when_run_due_has_no_time_for_maintenance(world: World) -> None:
     add_old_records(world, 10)
     allow(world)

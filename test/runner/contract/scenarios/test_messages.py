@@ -32,7 +32,6 @@ def test_without_a_fingerprint_the_body_is_ignored(world):
     expect((world.effects(), world.letters()), (["a"], {}))
 
 
-@scenario(since="1.9", inbox_since="1.9")
 def test_without_a_fingerprint_copies_of_a_stored_message_are_no_mismatches(world):
     def compare_in_sql(attempt):
         attempt.sql("""SELECT "In box".idem_receive('by SQL', 'orders', 'two')""")
@@ -137,7 +136,7 @@ def test_a_message_that_cannot_be_stored_is_refused(world):
 def test_a_copy_waits_for_the_transaction_that_holds_it(world):
     runner, other = world.start(slots=2), world.server.connect()
     for ending in ("COMMIT", "ROLLBACK"):
-        other.execute(f"BEGIN; SELECT idem_claim('{ending}', 'orders')")
+        other.execute(f"BEGIN; SELECT idem_claim('{ending}', 'orders'), idem_finish()")
         copy = runner.handle(ending)
         wait_until(lambda: world.backends("wait_event_type = 'Lock'"))
         runner.handle(f"before {ending}").wait()

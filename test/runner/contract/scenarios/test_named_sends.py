@@ -26,7 +26,7 @@ def send_named(attempt: Callback, name: str, destination: str = "out", **propert
     return str(attempt.send(name.encode(), destination=destination, properties=properties))
 
 
-@scenario(since="1.9", inbox_since="1.9", quick=True, adapters=True)
+@scenario(quick=True, adapters=True)
 def test_a_named_message_has_the_same_id_in_every_run(world: World) -> None:
     returned = []
 
@@ -51,7 +51,6 @@ def test_a_named_message_has_the_same_id_in_every_run(world: World) -> None:
            [({}, {"type": "reserved"})] * 2)
 
 
-@scenario(since="1.9", inbox_since="1.9")
 def test_a_name_replaces_the_count_in_a_key_and_still_advances_it(world: World) -> None:
     def handler(attempt: Callback) -> None:
         send_named(attempt, "2", "email")
@@ -65,7 +64,7 @@ def test_a_name_replaces_the_count_in_a_key_and_still_advances_it(world: World) 
     expect([mailer.calls[0].id, mailer.calls[3].id], [IDS["email", "2"], IDS["email", "Zoë"]])
 
 
-@scenario(since="1.9", inbox_since="1.9", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_named_effects_keep_their_keys_in_another_order(world: World) -> None:
     sellers = ["2", "Zoë"]
 
@@ -92,7 +91,7 @@ def test_named_effects_keep_their_keys_in_another_order(world: World) -> None:
            (["Zoë", "2", "new seller"], 0))
 
 
-@scenario(since="1.9", inbox_since="1.9", any_runtime=True)
+@scenario(any_runtime=True)
 def test_a_name_whose_message_is_unsent_fails_the_try(world: World) -> None:
     def handler(attempt: Callback) -> None:
         for _ in range(2 if attempt.id == "twice" else 1):
@@ -118,7 +117,7 @@ def test_a_name_whose_message_is_unsent_fails_the_try(world: World) -> None:
     eventually(lambda: [each.id for each in runner.published], [IDS["out", "réservé"]])
 
 
-@scenario(since="1.9", quick=True, any_edition=True)
+@scenario(quick=True, any_edition=True)
 def test_a_name_is_refused_if_it_is_invalid_or_has_no_claim(world: World) -> None:
     refusals = []
 
@@ -135,23 +134,3 @@ def test_a_name_is_refused_if_it_is_invalid_or_has_no_claim(world: World) -> Non
     runner.transaction(lambda tx: send(tx, ["placed"], sender="orders")).wait()
     expect([names_option(error, "id_name") for error in refusals], [True] * 3)
     expect(world.column("SELECT convert_from(body, 'UTF8') FROM idem_outbox"), ["unnamed"] * 2)
-
-
-@scenario(since="1.9", inbox_since="1.8", quick=True, edition="extension")
-def test_a_name_that_an_older_inbox_would_ignore_is_refused(world: World) -> None:
-    def request(tx: Callback) -> None:
-        with suppress(StepFailed):
-            tx.send(properties={"id_name": "placed"}, sender="orders")
-
-    world.sql("""DROP EXTENSION idem_inbox CASCADE; CREATE EXTENSION idem_inbox VERSION '1.8';
-                 SELECT idem_grant('app', 'consumer')""")
-    mailer = Mailer()
-    runner = world.start(lambda attempt: send_named(attempt, "réservé", attempt.id), publish=True,
-                         mailer=mailer)
-    for destination in ("out", "email"):
-        runner.handle(destination).wait()
-        error = world.letters("error")[destination]
-        require("1.9" in error and "ALTER EXTENSION" in error, f"an unclear error: {error}")
-    runner.transaction(request).wait()
-    expect((world.effects(), world.backlog("unsent"), runner.published, mailer.calls),
-           ([], 0, [], []))

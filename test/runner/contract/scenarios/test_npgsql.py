@@ -4,7 +4,7 @@ from harness import eventually, expect, scenario, wait_until
 NPGSQL = ["dotnet", "efcore"]
 
 
-@scenario(since="1.5", only=NPGSQL)
+@scenario(only=NPGSQL)
 def test_a_commit_that_npgsql_cancels_is_no_success(world):
     world.retry_at_once()
     standby = world.add_synchronous_standby()
@@ -19,7 +19,7 @@ def test_a_commit_that_npgsql_cancels_is_no_success(world):
     wait_until(lambda: "new" in world.effects())
 
 
-@scenario(since="1.5", any_edition=True, only=NPGSQL)
+@scenario(any_edition=True, only=NPGSQL)
 def test_a_list_of_hosts_leads_to_the_new_primary(world, proxy):
     old, new = world.server, world.add_synchronous_standby()
     hosts = ",".join(f"127.0.0.1:{proxy(server.socket).port}" for server in (old, new))

@@ -61,7 +61,6 @@ class Pipeline:
             expect(self._world.history(key), [f"{key} {number:02}" for number in numbers])
 
 
-@scenario(since="1.6")
 def test_a_key_keeps_its_order_from_a_request_to_a_consumer(world):
     pipeline, keys = Pipeline(world), ["a", "b", "c", "d"]
     pipeline.request(["refused", *keys], range(10))
@@ -75,7 +74,7 @@ def test_a_key_keeps_its_order_from_a_request_to_a_consumer(world):
     expect(world.value("SELECT count(*) FROM idem_attention"), 1)
 
 
-@scenario(since="1.6", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_a_key_keeps_its_order_through_a_failover(world):
     pipeline, keys = Pipeline(world), ["a", "b", "c"]
     standby = world.add_synchronous_standby()
@@ -88,7 +87,7 @@ def test_a_key_keeps_its_order_through_a_failover(world):
     pipeline.expect_in_order(keys, range(20))
 
 
-@scenario(since="1.6", adapters=True)
+@scenario(adapters=True)
 def test_a_refund_waits_for_its_charge(world):
     def handler(attempt):
         for destination in ("email", "out"):  # A key spans destinations.
@@ -114,7 +113,7 @@ def test_a_refund_waits_for_its_charge(world):
            ["charge 1", "charge 1", "refund 1"])
 
 
-@scenario(since="1.6", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_only_a_valid_ordering_key_orders(world):
     def handler(attempt):
         for mistake in ("", "x" * 1025, "a\0b"):

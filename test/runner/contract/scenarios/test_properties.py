@@ -20,7 +20,7 @@ def as_note(properties):
     return properties | {"key": {"$idem_bytes": properties["key"]}}
 
 
-@scenario(since="1.5", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_every_try_gets_the_same_properties(world):
     def fail_once(attempt):
         if attempt.try_number == 1:
@@ -48,13 +48,13 @@ def test_every_try_gets_the_same_properties(world):
             expect(attempt.properties, {} if attempt.id == "plain" else INCOMING)
 
 
-@scenario(since="1.5", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_malformed_notes_are_ignored(world):
     for number, note in enumerate(MALFORMED):
         headers = json.dumps(OWN | dict.fromkeys(FORGED, note))
         world.sql("SELECT idem_receive(%s::int, 'orders', '', %s)", number, headers)
         world.sql(f"SELECT idem_claim('sender {number}', 'orders');"
-                  f"SELECT idem_send('out', '', '{headers}')")
+                  f"SELECT idem_send('out', '', '{headers}'), idem_finish()")
     world.age("1 hour")
     runner = world.start(publish=True)
     eventually(lambda: (len(world.effects()), len(runner.published)), (len(MALFORMED),) * 2)
@@ -62,7 +62,7 @@ def test_malformed_notes_are_ignored(world):
         expect((message.headers, message.properties), (OWN, {}))
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(any_edition=True)
 def test_an_outgoing_message_keeps_its_properties(world):
     offered = []
 

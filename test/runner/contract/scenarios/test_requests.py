@@ -6,7 +6,7 @@ def texts(*relays):
     return sorted(outgoing.text for relay in relays for outgoing in relay.published)
 
 
-@scenario(since="1.5", adapters=True)
+@scenario(adapters=True)
 def test_a_request_sends_if_its_transaction_commits(world):
     ids = {}
 
@@ -45,7 +45,7 @@ def test_a_request_sends_if_its_transaction_commits(world):
            [({"a": "b"}, {"type": "placed"})])
 
 
-@scenario(since="1.5", quick=True, any_edition=True)
+@scenario(quick=True, any_edition=True)
 def test_relays_get_past_bad_messages_and_outages(world):
     hanging, mailer = Gate(), Mailer()
 
@@ -84,12 +84,12 @@ def test_relays_get_past_bad_messages_and_outages(world):
     world.server.crash()
     eventually(first.status, "waiting_for_database")
     world.server.start()
-    world.sql("SELECT idem_claim('by SQL', 'orders'); SELECT idem_send('out', 'by SQL')")
+    world.sql("SELECT idem_claim('by SQL', 'orders'); SELECT idem_send('out', 'by SQL'), idem_finish()")
     wait_until(lambda: "by SQL" in texts(first))
     eventually(lambda: (first.status(), second.status()), ("ready", "stopped"))
 
 
-@scenario(since="1.6", adapters=True, any_edition=True)
+@scenario(adapters=True, any_edition=True)
 def test_a_request_sends_in_one_statement(world):
     def request(tx):
         tx.sql("SELECT 'before'")

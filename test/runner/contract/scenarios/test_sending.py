@@ -40,7 +40,8 @@ def test_a_duplicate_publishes_what_is_still_unsent(world):
     runner = world.start(publish=True)
     for name in ("copy", "redelivery"):
         # This is what a process leaves if it dies between its commit and its publish.
-        world.sql(f"SELECT idem_claim('{name}', 'orders'); SELECT idem_send('out', '{name}')")
+        world.sql(f"SELECT idem_claim('{name}', 'orders'); SELECT idem_send('out', '{name}');"
+                  " SELECT idem_finish()")
     runner.handle("copy").wait()
     expect(bodies(runner), [b"copy"])
     runner.handle("redelivery", redelivered=True).wait()

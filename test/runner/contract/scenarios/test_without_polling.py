@@ -20,7 +20,7 @@ def expect_to_stay(read: Callable[[], object], what: str) -> None:
     expect(read(), before, what)
 
 
-@scenario(since="1.9", quick=True, inbox_since="1.6", adapters=True)
+@scenario(quick=True, adapters=True)
 def test_stored_work_waits_for_run_due(world: World) -> None:
     def handler(attempt: Callback) -> None:
         if attempt.id == "retried" and attempt.try_number == 1:
@@ -55,7 +55,7 @@ def test_stored_work_waits_for_run_due(world: World) -> None:
     expect(world.effects(), names)
 
 
-@scenario(since="1.9", any_edition=True)
+@scenario(any_edition=True)
 def test_without_polling_nothing_connects_before_the_first_call(world: World) -> None:
     world.sql("SELECT idem_enqueue_text('orders', 'out', 'first')")
     relay = create(world, relay=True, publish=True)
@@ -74,7 +74,7 @@ def test_without_polling_nothing_connects_before_the_first_call(world: World) ->
     expect([each.run_due(AMPLE).outcome() for each in (runner, relay)], ["stopped"] * 2)
 
 
-@scenario(since="1.9", any_edition=True)
+@scenario(any_edition=True)
 def test_without_polling_no_delivery_waits_for_the_retry_loop(world: World) -> None:
     def fail_once(attempt: Callback) -> None:
         if attempt.try_number == 1:
@@ -92,7 +92,7 @@ def test_without_polling_no_delivery_waits_for_the_retry_loop(world: World) -> N
     expect((world.history("k"), world.history("left")), (line, ["left over"]))
 
 
-@scenario(since="1.9", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_run_due_does_not_wait_for_what_is_not_due(world: World) -> None:
     def mail(attempt: Callback) -> None:
         attempt.send(b"refused", destination="email")
@@ -106,7 +106,7 @@ def test_run_due_does_not_wait_for_what_is_not_due(world: World) -> None:
         expect((world.letters(), world.unsent("failures")), ({"fails": "retrying"}, {"refused": 1}))
 
 
-@scenario(since="1.9", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_run_due_tries_crash_suspects_one_at_a_time(world: World) -> None:
     receive(world, "a", "b")
     expect(len(world.sql("SELECT FROM idem_retry_take('orders', 10, '1 min')")), 2)
@@ -120,7 +120,7 @@ def test_run_due_tries_crash_suspects_one_at_a_time(world: World) -> None:
     expect((call.wait(), world.effects()), (True, ["a", "b"]))
 
 
-@scenario(since="1.9", any_edition=True)
+@scenario(any_edition=True)
 def test_run_due_begins_no_try_that_might_not_end_in_time(world: World) -> None:
     gate = Gate()
     receive(world, "a", "b", "c")
@@ -135,7 +135,7 @@ def test_run_due_begins_no_try_that_might_not_end_in_time(world: World) -> None:
     expect([attempt.try_number for attempt in runner.tries], [1, 1, 1])
 
 
-@scenario(since="1.9", any_edition=True)
+@scenario(any_edition=True)
 def test_run_due_begins_no_effect_that_might_not_end_in_time(world: World) -> None:
     gate = Gate()
     mailer = Mailer(gate, concurrency=1, lease=LONG_LIMIT)
@@ -151,7 +151,7 @@ def test_run_due_begins_no_effect_that_might_not_end_in_time(world: World) -> No
     expect((relay.run_due(AMPLE).wait(), mailer.called()), (True, ["1", "2", "3"]))
 
 
-@scenario(since="1.9", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_a_stored_message_leaves_its_late_effects_to_the_next_call(world: World) -> None:
     def handler(attempt: Callback) -> None:
         attempt.send(b"first", destination="email")
@@ -168,7 +168,7 @@ def test_a_stored_message_leaves_its_late_effects_to_the_next_call(world: World)
     expect((runner.run_due(AMPLE).wait(), mailer.called()), (True, ["first", "second"]))
 
 
-@scenario(since="1.9", any_edition=True)
+@scenario(any_edition=True)
 def test_run_due_refuses_too_few_seconds_and_a_polling_runner(world: World) -> None:
     receive(world, "a")
     runner = world.create(publish=True, polling=False)
@@ -187,7 +187,7 @@ def test_run_due_refuses_too_few_seconds_and_a_polling_runner(world: World) -> N
     expect(runner.tried(), [])
 
 
-@scenario(since="1.9", any_edition=True)
+@scenario(any_edition=True)
 def test_calls_of_run_due_may_overlap(world: World) -> None:
     def handler(attempt: Callback) -> None:
         gate(attempt)
@@ -205,7 +205,7 @@ def test_calls_of_run_due_may_overlap(world: World) -> None:
     expect((world.effects(), mailer.called(), world.backlog("unsent")), (names, names, 0))
 
 
-@scenario(since="1.9", any_edition=True)
+@scenario(any_edition=True)
 def test_run_due_follows_up_on_work_that_it_took_late(world: World) -> None:
     def handler(attempt: Callback) -> None:
         if attempt.id == "late":
@@ -228,7 +228,7 @@ def test_run_due_follows_up_on_work_that_it_took_late(world: World) -> None:
     expect((call.wait(), mailer.called()), (True, ["early", "late"]))
 
 
-@scenario(since="1.9", any_edition=True)
+@scenario(any_edition=True)
 def test_run_due_waits_through_an_outage(world: World) -> None:
     runner = create(world)
     for name in ("cold", "warm"):
@@ -242,7 +242,7 @@ def test_run_due_waits_through_an_outage(world: World) -> None:
         expect((call.wait(), world.history(name)), (True, [name]))
 
 
-@scenario(since="1.9", any_edition=True)
+@scenario(any_edition=True)
 def test_without_polling_a_lasting_outage_fails_each_call(world: World) -> None:
     world.retry_at_once()
     runner = create(world, time_limit=SHORT_LIMIT)
@@ -260,7 +260,7 @@ def test_without_polling_a_lasting_outage_fails_each_call(world: World) -> None:
     wait_until(lambda: runner.run_due(AMPLE).wait() and world.effects() == ["cold", "warm"])
 
 
-@scenario(since="1.9", any_edition=True)
+@scenario(any_edition=True)
 def test_without_polling_a_silent_server_fails_each_call(world: World) -> None:
     world.network.is_silent = True
     runner = create(world, time_limit=SHORT_LIMIT)
@@ -271,7 +271,7 @@ def test_without_polling_a_silent_server_fails_each_call(world: World) -> None:
     wait_until(lambda: runner.receive("b").outcome() == "returned")
 
 
-@scenario(since="1.10", any_edition=True)
+@scenario(any_edition=True)
 def test_without_polling_a_runner_is_ready_between_calls(world: World) -> None:
     runner = create(world, time_limit=SHORT_LIMIT)
     relay = create(world, relay=True, publish=True, time_limit=SHORT_LIMIT, publish_timeout=1)
@@ -297,7 +297,7 @@ def test_without_polling_a_runner_is_ready_between_calls(world: World) -> None:
     expect(relay.status(), "ready")
 
 
-@scenario(since="1.10", any_edition=True, any_runtime=True)
+@scenario(any_edition=True, any_runtime=True)
 def test_without_polling_a_start_must_succeed_once_it_is_asked_for(world: World) -> None:
     runner = create(world, time_limit=SHORT_LIMIT)
     with world.network.outage():
@@ -311,7 +311,7 @@ def test_without_polling_a_start_must_succeed_once_it_is_asked_for(world: World)
     expect(runner.status(), "ready")  # The next call may find an inbox.
 
 
-@scenario(since="1.10", any_edition=True)
+@scenario(any_edition=True)
 def test_without_polling_queued_calls_do_not_each_wait_for_a_silent_server(world: World) -> None:
     runners = [create(world, slots=slots, time_limit=SHORT_LIMIT) for slots in (1, 2, 1)]
     for runner in runners[:2]:  # the last one is cold
@@ -325,7 +325,7 @@ def test_without_polling_queued_calls_do_not_each_wait_for_a_silent_server(world
     expect({call.outcome() for call in calls}, {"raised"})
 
 
-@scenario(since="1.10", any_edition=True)
+@scenario(any_edition=True)
 def test_without_polling_no_call_waits_behind_retries_through_an_outage(world: World) -> None:
     gate = Gate()
     receive(world, "stored")
@@ -339,7 +339,7 @@ def test_without_polling_no_call_waits_behind_retries_through_an_outage(world: W
         expect_to_wait([running])
 
 
-@scenario(since="1.9", any_edition=True)
+@scenario(any_edition=True)
 def test_without_polling_a_burst_may_outlast_the_time_limit(world: World) -> None:
     runner = create(world, lambda _: time.sleep(0.5), slots=2, time_limit=3 * SHORT_LIMIT)
     wait_until(lambda: runner.start().outcome() == "returned")

@@ -103,8 +103,6 @@ def use_member(runner, request):
             return vars(runner.status())
         case "outbox_metrics":
             return asdict(runner.outbox_metrics())
-        case "require_keys":
-            return runner.require_keys()
         case "report":
             errors = [ConnectionError("broker is away")] if request["what"] == "error" else []
             report = getattr(runner, f"report_source_{request['what']}")
