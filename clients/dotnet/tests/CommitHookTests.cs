@@ -58,7 +58,7 @@ public class CommitHookTests(PortableEdition edition) : RunnerBase(edition)
         Assert.Equal(("1", null), (await Orders(), hooks.Next));
     }
 
-    // The remedy in UPGRADING.md: suppress the commit, and do not roll back.
+    // A dry run: suppress the commit, and do not roll back.
     [Theory, MemberData(nameof(DryRuns))]
     public async Task A_dry_run_passes_unless_it_rolls_back(string entry, string rollsBack)
     {

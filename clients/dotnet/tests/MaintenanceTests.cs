@@ -70,7 +70,7 @@ public class MaintenanceTests(PortableEdition edition, ExtensionEdition other) :
         await MaintainAsync(services, UntilExpired);
     }
 
-    // The remedy in UPGRADING.md for a database that the maintenance service keeps awake.
+    // The remedy for a database that the maintenance service keeps awake.
     [Fact]
     public async Task The_option_Maintain_lets_a_database_sleep()
     {

@@ -162,24 +162,6 @@ public class RunnerHostTests(PortableEdition edition) : RunnerBase(edition)
         Assert.Equal((2, 1), (calls.Count, calls.Distinct().Count()));
     }
 
-    // That the calls compile is part of the test.
-    [Fact]
-    public void Effects_can_be_registered_as_before_there_was_a_window()
-    {
-        var (services, lease) = (new ServiceCollection(), TimeSpan.FromMinutes(1));
-        services.AddIdemInboxRunner<SendsEmail>(Name).AddEffect<Mailer>("a", null).AddEffect<Mailer>("b", new(0, 1, 0))
-            .AddEffect<Mailer>(lease: lease, name: "c").AddLimitedEffect<Mailer>("d").AddLimitedEffect<Mailer>("e", 4, 2, lease);
-        services.AddIdemInboxRelay("web").AddEffect<Mailer>("a", default).AddLimitedEffect<Mailer>("b", 4, null, null);
-        Delegate[] compiled =
-        [
-            new Func<InboxRunnerBuilder, string, TimeSpan?, InboxRunnerBuilder>(InboxEffectServices.AddEffect<Mailer>),
-            new Func<InboxRelayBuilder, string, TimeSpan?, InboxRelayBuilder>(InboxEffectServices.AddEffect<Mailer>),
-            new Func<InboxRunnerBuilder, string, int?, double?, TimeSpan?, InboxRunnerBuilder>(InboxEffectServices.AddLimitedEffect<Mailer>),
-            new Func<InboxRelayBuilder, string, int?, double?, TimeSpan?, InboxRelayBuilder>(InboxEffectServices.AddLimitedEffect<Mailer>),
-        ];
-        Assert.Equal([3, 3, 5, 5], compiled.Select(each => each.Method.GetParameters().Length));
-    }
-
     [Fact]
     public async Task A_runner_and_a_relay_share_the_limit_of_an_effect()
     {
