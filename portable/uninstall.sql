@@ -30,6 +30,7 @@ BEGIN
 		DROP TRIGGER IF EXISTS idem_require_finish ON %1$I.idem_stream;
 		DROP TRIGGER IF EXISTS idem_require_finish ON %1$I.idem_unfinished;
 		DROP TRIGGER IF EXISTS idem_switch_guard ON %1$I.idem_setting;
+		DROP TRIGGER IF EXISTS idem_note_waiver ON %1$I.idem_setting;
 		DROP VIEW IF EXISTS %1$I.idem_inbox, %1$I.idem_attention, %1$I.idem_streams, %1$I.idem_dead_letters,
 			%1$I.idem_failing_consumers, %1$I._idem_failing_consumers, %1$I.idem_lines, %1$I.idem_keyed_letters,
 			%1$I.idem_ordering_keys, %1$I.idem_dismissals, %1$I.idem_causes, %1$I.idem_backlog, %1$I._idem_letters,

@@ -57,10 +57,8 @@ ROLLBACK TO work;
 SELECT idem_dead('m-6', 'billing', 'work failed');
 COMMIT;
 -- it is no claim without work
-SET idem_inbox.lone_claim = error;
 SET idem_inbox.require_finish = on;
 SELECT idem_dead('m-7', 'billing', 'work failed');
-RESET idem_inbox.lone_claim;
 RESET idem_inbox.require_finish;
 -- after attempts that were abandoned, their number goes on
 SELECT idem_begin('m-8', 'billing'), idem_abandon('m-8', 'billing'), idem_dead('m-8', 'billing', 'refused');

@@ -2,7 +2,6 @@
 -- Have many messages processed again
 --
 CREATE EXTENSION idem_inbox;
-SET idem_inbox.lone_claim = off;
 
 CREATE VIEW records AS
 SELECT message_id, consumer, state, attempt FROM idem_inbox ORDER BY consumer, message_id;

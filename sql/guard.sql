@@ -1,103 +1,11 @@
--- Guards against misuse: lone claims, claims that were not completed, writes
--- without a claim.
+-- Guards against misuse: claims that were not completed, writes without a claim.
 CREATE EXTENSION idem_inbox;
 SELECT idem_register('orders'), idem_register('billing');
 CREATE TABLE work (message_id text, amount int);
 
 --
--- idem_inbox.lone_claim
---
-SHOW idem_inbox.lone_claim;
-SET idem_inbox.lone_claim = warning;
--- autocommit, and nothing else
-SELECT idem_claim('l-1', 'orders');
-SELECT * FROM idem_claim_many(ARRAY['l-2', 'l-3'], 'orders');
-SELECT idem_claim('l-4', 'new consumer');
-DO $$ BEGIN PERFORM idem_claim('l-5', 'orders'); END $$;
--- a large batch
-SELECT count(*) FROM idem_claim_many(ARRAY(SELECT 'n-' || i FROM generate_series(1, 1100) i), 'orders');
--- no claim was made
-SELECT idem_claim('l-1', 'orders');
-SELECT idem_seen('l-1', 'orders');
--- two-phase records are begun like that
-SELECT idem_begin('l-6', 'orders');
-SELECT idem_complete('l-6', 'orders');
--- a transaction, also an empty one
-BEGIN;
-SELECT idem_claim('l-7', 'orders');
-COMMIT;
--- several statements in one message, none of which writes
-SELECT idem_claim('l-8', 'orders')\; SELECT 1;
--- a statement that also writes
-WITH claim AS (SELECT idem_claim('l-9', 'orders') AS outcome)
-INSERT INTO work SELECT 'l-9', 1 FROM claim WHERE outcome = 'claimed';
-CREATE FUNCTION handle(message_id text) RETURNS idem_outcome LANGUAGE plpgsql AS $$
-DECLARE
-	outcome idem_outcome := idem_claim(message_id, 'orders');
-BEGIN
-	IF outcome = 'claimed' THEN
-		UPDATE work SET amount = amount + 1;
-	END IF;
-	RETURN outcome;
-END
-$$;
-SELECT handle('l-10');
-DO $$ BEGIN PERFORM idem_claim('l-11', 'orders'); DELETE FROM work WHERE amount > 100; TRUNCATE work; END $$;
-DO $$ BEGIN PERFORM idem_claim('l-12', 'orders'); CREATE TEMP TABLE scratch (i int); END $$;
-DO $$ BEGIN PERFORM idem_claim('l-13', 'orders'); INSERT INTO scratch VALUES (1); END $$;
--- a write that was rolled back is none
-DO $$
-BEGIN
-	PERFORM idem_claim('l-14', 'orders');
-	BEGIN
-		INSERT INTO work VALUES ('l-14', 1);
-		RAISE EXCEPTION 'the handler failed';
-	EXCEPTION WHEN raise_exception THEN
-		NULL;
-	END;
-END
-$$;
--- a claim that was rolled back is none either
-DO $$
-BEGIN
-	PERFORM idem_claim('l-15', 'orders');
-	RAISE EXCEPTION 'the handler failed';
-EXCEPTION WHEN raise_exception THEN
-	NULL;
-END
-$$;
--- the procedure commits between claim and work
-CREATE PROCEDURE handle_badly(message_id text) LANGUAGE plpgsql AS $$
-BEGIN
-	PERFORM idem_claim(message_id, 'orders');
-	COMMIT;
-	INSERT INTO work VALUES (message_id, 1);
-END
-$$;
-CALL handle_badly('l-16');
--- without statistics nobody knows
-SET track_counts = off;
-SELECT idem_claim('l-17', 'orders');
-RESET track_counts;
--- an error: nothing is claimed
-SET idem_inbox.lone_claim = error;
-SELECT idem_claim('l-18', 'orders');
-SELECT idem_seen('l-18', 'orders');
-SELECT handle('l-19');
-INSERT INTO work VALUES ('', 0);
-SELECT handle('l-20');
--- ... rather than what that leads to
-SET idem_inbox.require_finish = on;
-SELECT idem_claim('l-22', 'orders');
-RESET idem_inbox.require_finish;
-SET idem_inbox.lone_claim = off;
-SELECT idem_claim('l-21', 'orders');
-SET idem_inbox.lone_claim = nonsense;
-
---
 -- idem_inbox.require_finish
 --
-SHOW idem_inbox.require_finish;
 SET idem_inbox.require_finish = on;
 SELECT idem_claim('c-1', 'orders');
 BEGIN;
@@ -299,11 +207,8 @@ RESET ROLE;
 
 DROP OWNED BY regress_idem_writer;
 DROP ROLE regress_idem_writer;
-DROP PROCEDURE handle_badly;
-DROP FUNCTION handle;
 DROP TABLE work, ledger;
 
 -- the extension goes with the claim
-SET idem_inbox.lone_claim = error;
 SET idem_inbox.require_finish = on;
 DO $$ BEGIN PERFORM idem_claim('x-1', 'orders'); DROP EXTENSION idem_inbox; END $$;

@@ -1,7 +1,6 @@
 -- The views' message_id compared with a uuid or a number finds what it finds
 -- compared with their text: with every operator, in every kind of join.
 CREATE EXTENSION idem_inbox;
-SET idem_inbox.lone_claim = off;
 -- a plan of joins that are turned off counts as very expensive
 SET jit = off;
 

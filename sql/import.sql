@@ -36,9 +36,9 @@ SET LOCAL idem_inbox.require_finish = on;
 SELECT idem_import('c-1', 'inventory.reserve');
 SELECT * FROM idem_claims();
 COMMIT;
-SET idem_inbox.lone_claim = error;
+SET idem_inbox.require_finish = on;
 SELECT idem_import('c-2', 'inventory.reserve');
-SET idem_inbox.lone_claim = off;
+RESET idem_inbox.require_finish;
 -- rolled back
 BEGIN;
 SELECT idem_import('r-1', 'inventory.reserve');

@@ -62,10 +62,8 @@ SELECT count(*) FROM idem_quarantine;
 SELECT count(*) FROM idem_attention WHERE reason = 'mismatch';
 
 -- the guards judge it as any claim
-SET idem_inbox.lone_claim = error;
-SELECT idem_claim_strict('m-6', 'orders');
-SELECT idem_claim_strict('m-6', 'orders') \; UPDATE stock SET reserved = reserved + 1;
 SET idem_inbox.require_finish = on;
+SELECT idem_claim_strict('m-6', 'orders');
 SELECT idem_claim_strict('m-7', 'orders') \; UPDATE stock SET reserved = reserved + 1;
 SELECT idem_claim_strict('m-7', 'orders') \; UPDATE stock SET reserved = reserved + 1 \; SELECT idem_finish();
 SELECT * FROM stock;

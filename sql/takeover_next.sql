@@ -27,6 +27,10 @@ SELECT message_id, attempt FROM idem_takeover_next('mail.other');
 SELECT idem_begin('n-1', 'mail.new');
 SELECT message_id, attempt FROM idem_takeover_next('mail.new');
 SELECT message_id, attempt FROM idem_takeover_next('mail.new');
+-- a runner's effect is passed over, but can be taken over by its id
+SELECT idem_begin('effect:k', 'mail.effects'), idem_begin('p-1', 'mail.effects');
+SELECT message_id FROM idem_takeover_next('mail.effects', 10, '1 hour');
+SELECT idem_takeover('effect:k', 'mail.effects');
 -- what the same command began, and a savepoint gives back
 BEGIN;
 SAVEPOINT s;

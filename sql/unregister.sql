@@ -2,7 +2,6 @@
 -- A consumer goes
 --
 CREATE EXTENSION idem_inbox;
-SET idem_inbox.lone_claim = off;
 
 SELECT idem_register('mail', retention => '1 year');
 SELECT idem_claim('m-1', 'mail');

@@ -80,9 +80,11 @@ BEGIN
 	END IF;
 	PERFORM @schema@._idem_deadline('lease', lease);
 	-- An ordinary join that was planned on an empty inbox would read all the consumer's records.
+	-- An effect is left to its runner or an operator, because a reconciler would not know its provider.
 	FOR r IN
 		SELECT locked.* FROM (
-			SELECT * FROM @schema@.idem_unfinished u WHERE u.consumer_id = c.consumer_id ORDER BY u.received_at
+			SELECT * FROM @schema@.idem_unfinished u
+			WHERE u.consumer_id = c.consumer_id AND NOT starts_with(u.message_id, 'effect:') ORDER BY u.received_at
 		) oldest, LATERAL (
 			SELECT * FROM @schema@.idem_record t
 			WHERE t.consumer_id = c.consumer_id AND t.message_id = oldest.message_id

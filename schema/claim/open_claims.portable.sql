@@ -7,23 +7,11 @@
 -- p for a stream position and a for a completed attempt.  Appending copies a
 -- parameter, so each holds 1000 keys: _keys, _keys1, _keys2 and so on.
 
--- Lists the claim of a 1.1 idem_claim() that waited for the update, and left its key
--- in place of the counts.  Today's fast path may have listed one more since.
-CREATE OR REPLACE FUNCTION @schema@._idem_adopt_claim() RETURNS text LANGUAGE plpgsql AS $$
-DECLARE
-	later text := nullif(current_setting('@ledger@_keys', true), '');
-BEGIN
-	PERFORM set_config('@ledger@_keys',
-		concat_ws(',', array_prepend('m', parse_ident(current_setting('@ledger@'))), later), true);
-	RETURN set_config('@ledger@', CASE WHEN later IS NULL THEN '(1,0,1,1,0,0)' ELSE '(2,0,2,2,0,0)' END, true);
-END $$;
-
 -- The counts are not stored while the list has only one open message.
 CREATE OR REPLACE FUNCTION @schema@._idem_ledger() RETURNS @schema@._idem_counts LANGUAGE sql
-RETURN CASE left(coalesce(current_setting('@ledger@', true), ''), 1)
-	WHEN '(' THEN current_setting('@ledger@')
-	WHEN '' THEN CASE WHEN current_setting('@ledger@_keys', true) <> '' THEN '(1,0,1,1,0,0)' ELSE '(0,0,0,0,0,0)' END
-	ELSE @schema@._idem_adopt_claim() END::@schema@._idem_counts;
+RETURN CASE WHEN current_setting('@ledger@', true) <> '' THEN current_setting('@ledger@')
+			WHEN current_setting('@ledger@_keys', true) <> '' THEN '(1,0,1,1,0,0)'
+			ELSE '(0,0,0,0,0,0)' END::@schema@._idem_counts;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_save_ledger(ledger @schema@._idem_counts) RETURNS text
 LANGUAGE sql RETURN set_config('@ledger@', ledger::text, true);

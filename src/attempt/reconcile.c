@@ -10,6 +10,7 @@
  */
 #include "attempt/attempt.h"
 #include "base/tally.h"
+#include "watch/watch.h"
 
 #include "funcapi.h"
 
@@ -43,7 +44,10 @@ take(IdemRecord *record, const Interval *lease, const IdemConsumer *consumer,
 	return true;
 }
 
-/* Take over the oldest ones whose lease has run out. */
+/*
+ * Take over the oldest ones whose lease has run out.  An effect is left to its
+ * runner or an operator, because a reconciler would not know its provider.
+ */
 static void
 take_over_next(const IdemConsumer *consumer, int32 how_many,
 			   const Interval *lease, ReturnSetInfo *rsinfo)
@@ -55,6 +59,7 @@ take_over_next(const IdemConsumer *consumer, int32 how_many,
 	while (how_many > 0 && (record = idem_unfinished_next(scan)) != NULL)
 	{
 		if (!idem_lease_runs(record, now) &&
+			!idem_is_effect(idem_message_id_text(record->values[IDEM_MESSAGE_ID])) &&
 			take(record, lease, consumer, rsinfo))
 			how_many--;
 	}

@@ -30,6 +30,7 @@ typedef struct PositionClaim
 	IdemClaim	base;
 	IdemStream	stream;			/* as it was before the claim */
 	int64		after;			/* IDEM_NO_POSITION if not given */
+	bool		refuses_gap;	/* a claim's "after" was not given */
 } PositionClaim;
 
 /* arguments.c */

@@ -192,7 +192,7 @@ sub script
 		  . pick('', '', '', 'ISOLATION LEVEL REPEATABLE READ', 'ISOLATION LEVEL SERIALIZABLE', 'READ ONLY') . ';';
 		push @lines, "SET LOCAL $_;"
 		  foreach grep { rand() < 0.05 } 'lock_timeout = 2', 'statement_timeout = 50',
-		  'idem_inbox.require_finish = on', 'idem_inbox.lone_claim = error', 'idem_inbox.auto_register = off';
+		  'idem_inbox.require_finish = on', 'idem_inbox.auto_register = off';
 		foreach (0 .. rand 5)
 		{
 			if (rand() < 0.3)

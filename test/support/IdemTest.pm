@@ -78,6 +78,15 @@ sub new_node
 	return $node;
 }
 
+# options_for TEST: PGOPTIONS for either edition in a test such as pg_regress/claim or isolation/claim_wait.
+sub options_for
+{
+	my ($test) = @_;
+
+	return '' if slurp_file(__FILE__ =~ s/IdemTest\.pm$/bare_claims.list/r) !~ /^\Q$test\E$/m;
+	return join ' ', map { '-c ' . s/ //gr } @{ $opt_outs{bare_claims} };
+}
+
 # binary_upgrade OLD, NEW: stops the old server, runs pg_upgrade, and starts the new one.
 sub binary_upgrade
 {

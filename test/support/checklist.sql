@@ -12,7 +12,6 @@ BEGIN
 	PERFORM idem_grant('app', 'consumer');
 
 	IF EXISTS (SELECT FROM pg_extension WHERE extname = 'idem_inbox') THEN
-		ALTER ROLE app SET idem_inbox.lone_claim = error;
 		ALTER ROLE app SET idem_inbox.auto_register = off;
 		ALTER ROLE app SET idem_inbox.require_finish = on;
 	ELSE

@@ -1,7 +1,5 @@
 -- One delivery, step by step: claim, work, complete, commit.
 
-SET idem_inbox.require_finish = on;
-
 BEGIN;
 SELECT idem_claim(:'message', 'inventory.reserve-stock') AS outcome \gset
 SELECT :'outcome' = 'claimed' AS claimed \gset

@@ -1,7 +1,5 @@
 -- A consumer with the inbox: claim, work and complete in one transaction.
 
-SET idem_inbox.require_finish = on;
-
 BEGIN;
 SELECT idem_claim(:'message', 'inventory.reserve-stock') AS outcome \gset
 SELECT :'outcome' = 'claimed' AS claimed \gset

@@ -19,7 +19,6 @@ step change				{ UPDATE stock SET reserved = reserved + 10; }
 step commit				{ COMMIT; }
 
 session consumer
-setup					{ SET idem_inbox.lone_claim = off; }
 step update
 {
 	UPDATE stock SET reserved = reserved + 1

@@ -4,7 +4,7 @@ setup		{ CALL test.empty_inbox(); SELECT idem_register('c'); }
 
 session consumer
 setup			{ BEGIN; }
-step claim		{ SELECT idem_claim_position('s', 9, 'c'); }
+step claim		{ SELECT idem_claim_position('s', 9, 'c', after => -1); }
 step commit		{ COMMIT; }
 step rollback	{ ROLLBACK; }
 

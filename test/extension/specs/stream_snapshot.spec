@@ -21,7 +21,7 @@ step one_rollback	{ ROLLBACK; }
 
 session two
 step two_begin		{ BEGIN ISOLATION LEVEL REPEATABLE READ; }
-step claim_payment	{ SELECT idem_claim_position('s', 2, 'c'); }
+step claim_payment	{ SELECT idem_claim_position('s', 2, 'c', after => -1); }
 step pay			{ UPDATE orders SET state = 'paid' RETURNING state; }
 step two_end		{ COMMIT; }
 

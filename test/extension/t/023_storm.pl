@@ -27,25 +27,30 @@ if (system("$python -c 'import psycopg2' >/dev/null 2>&1") != 0)
 
 # The extension is where the settings in this file say it is, if there is one.
 my $conf = $ENV{TEMP_CONFIG} // '/dev/null';
-my $directory = PostgreSQL::Test::Utils::tempdir_short();
 
 local $ENV{PYTHONDONTWRITEBYTECODE} = 1;
-open(my $storm, '-|', $python, "$FindBin::RealBin/../../stress/storm/storm.py",
-	$directory, $conf, $ENV{STORM_SECONDS} || 40, $ENV{STORM_SEED} || 1)
-  or die "could not run the storm: $!";
-while (my $line = <$storm>)
+foreach my $preload (qw(no yes))
 {
-	chomp $line;
-	if ($line =~ /^(not )?ok - (.*)/)
+	local $ENV{STORM_PRELOAD} = $preload;
+	my $server = $preload eq 'yes' ? 'preloaded' : 'defaults';
+
+	open(my $storm, '-|', $python, "$FindBin::RealBin/../../stress/storm/storm.py",
+		PostgreSQL::Test::Utils::tempdir_short(), $conf, $ENV{STORM_SECONDS} || 40, $ENV{STORM_SEED} || 1)
+	  or die "could not run the storm: $!";
+	while (my $line = <$storm>)
 	{
-		ok(!$1, $2);
+		chomp $line;
+		if ($line =~ /^(not )?ok - (.*)/)
+		{
+			ok(!$1, "$server: $2");
+		}
+		elsif ($line =~ /^#\s?(.*)/)
+		{
+			note($1);
+		}
 	}
-	elsif ($line =~ /^#\s?(.*)/)
-	{
-		note($1);
-	}
+	close($storm);
+	is($?, 0, "$server: the storm came to its end");
 }
-close($storm);
-is($?, 0, 'the storm came to its end');
 
 done_testing();

@@ -13,7 +13,7 @@ use Test::More;
 
 my $node = IdemTest::new_node('main',
 	init => { allows_streaming => 'logical' },
-	conf => [ 'idem_inbox.lone_claim = error', 'log_statement = none' ]);
+	conf => [ 'log_statement = none' ]);
 $node->safe_psql('postgres', q{
 	CREATE TABLE work (message_id text);
 	SELECT idem_register('orders')});
@@ -44,6 +44,7 @@ my $implicit = q{
 \startpipeline
 SELECT idem_claim_strict('NAME', 'orders');
 INSERT INTO work VALUES ('NAME');
+SELECT idem_complete();
 \endpipeline
 };
 my $explicit = q{
@@ -51,6 +52,7 @@ my $explicit = q{
 BEGIN;
 SELECT idem_claim_strict('NAME', 'orders');
 INSERT INTO work VALUES ('NAME');
+SELECT idem_complete();
 COMMIT;
 \endpipeline
 };
@@ -66,10 +68,8 @@ foreach ([ 'implicit', $implicit ], [ 'explicit', $explicit ])
 is(worked(), 'explicit implicit', 'and no work is done twice');
 
 # A consumer that declares its end.
-$node->append_conf('postgresql.conf', 'idem_inbox.require_finish = on');
-$node->reload;
-send_script($implicit =~ s/NAME/undeclared/gr);
-send_script($implicit =~ s/NAME/declared/gr =~ s/(\\endpipeline)/SELECT idem_finish();\n$1/r);
+send_script($implicit =~ s/NAME/undeclared/gr =~ s/SELECT idem_complete.*\n//r);
+send_script($implicit =~ s/NAME/declared/gr =~ s/idem_complete/idem_finish/r);
 is(worked(), 'declared explicit implicit', 'the claim may be declared finished in the pipeline');
 is( $node->safe_psql('postgres', q{
 		CREATE TEMP TABLE stock AS SELECT 0 AS reserved;

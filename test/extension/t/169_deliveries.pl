@@ -137,7 +137,6 @@ sub check_foreign_headers
 
 $node->safe_psql('postgres', q{
 	CREATE ROLE app LOGIN;
-	ALTER ROLE app SET idem_inbox.lone_claim = error;
 	ALTER ROLE app SET idem_inbox.auto_register = off;
 	ALTER ROLE app SET idem_inbox.require_finish = on});
 

@@ -1,4 +1,4 @@
-# The triggers and the staging load in examples/sql/, on both editions with their guards on.
+# The trigger and the staging load in examples/sql/, on both editions.
 #
 # Tags: slow
 
@@ -10,12 +10,12 @@ use lib "$FindBin::RealBin/../../support";
 use IdemManual qw(end_session);
 use IdemPortable;
 use IdemStarter qw(session_as ask answers_as create_edition);
-use IdemTest qw(bare_claims);
+use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $node = IdemTest::new_node('main', extension => 0);
-my $csv = PostgreSQL::Test::Utils::tempdir . '/payments.csv';
+my $csv = PostgreSQL::Test::Utils::tempdir . '/readings.csv';
 my $edition;
 
 $node->safe_psql('postgres', 'CREATE ROLE sink LOGIN; CREATE ROLE loader LOGIN');
@@ -56,16 +56,16 @@ sub test_no_operator
 	return;
 }
 
-# The header's warning and its remedy.  STORED counts the rows whose ids begin with "split".
+# The first argument of INSERT is an expression for the id of each of three lines.
 sub test_split_message
 {
-	my ($name, $session, $target, $stored) = @_;
-	my $insert = sub { "INSERT INTO $target SELECT $_[0], line, 5 FROM generate_series(1, 3) line" };
+	my ($name, $session, $table, $insert, @load) = @_;
+	my $stored = sub { $node->safe_psql($edition, "SELECT count(*) FROM $table WHERE message_id ^@ 'split'") };
 
-	like(source($name), qr/\A-- WARNING: .* several rows/, "$edition: $name begins by warning of a split message");
-	is(ask($session, $insert->(q{'split'})) . $node->safe_psql($edition, $stored), 1, "$edition: which keeps only one row");
-	is(ask($session, ($insert->(q{'split/' || line})) x 2) . $node->safe_psql($edition, $stored),
-		4, "$edition: whereas each row with an id of its own is stored once");
+	is(ask($session, 'BEGIN', $insert->(q{'split'}), @load, 'COMMIT') . ' ' . $stored->(),
+		'55000 0', "$edition: $name refuses other rows under one id");
+	ask($session, ($insert->(q{'split/' || line}), @load) x 2);
+	is($stored->(), 3, "$edition: whereas each row with an id of its own is stored once");
 	return;
 }
 
@@ -86,57 +86,11 @@ sub test_refill
 	return;
 }
 
-sub pay
-{
-	my (@ids) = @_;
-
-	return 'INSERT INTO payment VALUES ' . join ', ', map { "('$_', 1, 10)" } @ids;
-}
-
-sub test_row_trigger
-{
-	my $sink = install('row_trigger', 'sink');
-	my $paid = 'SELECT message_id FROM payment ORDER BY 1';
-
-	is(ask($sink, pay(qw(a b a)), "\\echo :ROW_COUNT\n", pay('b'), "\\echo :ROW_COUNT\n", $paid),
-		'2 0 a b', "$edition: a duplicate is skipped, and counts as zero");
-	is(ask($sink, "\\copy payment FROM '$csv' (FORMAT csv)\n", $paid),
-		'a b c', "$edition: also in COPY");
-	is(ask($sink, pay('d') . ", ('e', 1, NULL)", $paid, pay(qw(d e)), $paid),
-		'23502 a b c a b c d e', "$edition: a failed insert takes its claims with it");
-	is(ask($sink, "SELECT outcome FROM inbox.idem_begin('f', 'payments', lease => '1 hour')", pay(qw(g f)), $paid),
-		'claimed 55000 a b c d e', "$edition: another outcome is an error");
-	is(ask($sink, 'BEGIN', "SELECT inbox.idem_claim('half-done', 'payments')", pay('g'), 'COMMIT'),
-		'claimed 2D000', "$edition: the trigger completes only its own claim");
-	is( ask($sink, 'TRUNCATE payment', 'INSERT INTO payment SELECT i % 1500, 1, 10 FROM generate_series(1, 2000) i',
-			'SELECT count(*), count(DISTINCT message_id) FROM payment'),
-		'1500|1500', "$edition: a large batch");
-	test_no_operator('row_trigger', $sink);
-	test_split_message('row_trigger', $sink, 'payment', q{SELECT count(*) FROM payment WHERE message_id ^@ 'split'});
-	like(source('row_trigger'), qr/\A(?:--.*\n){2}-- WARNING: .* deleting/, "$edition: the next warning is of a loader that deletes");
-	is(ask($sink, 'TRUNCATE payment', pay('replaced'), 'BEGIN', 'DELETE FROM payment', pay('replaced'), 'COMMIT', $paid),
-		'', "$edition: which loses both copies");
-	test_refill('row_trigger', 'payment', $sink, pay('a'));
-	$node->safe_psql($edition, join ';', 'TRUNCATE payment', 'BEGIN', 'ALTER TABLE payment DISABLE TRIGGER claim', pay('a'),
-		'ALTER TABLE payment ENABLE TRIGGER claim', 'COMMIT');
-	is(ask($sink, pay('a'), $paid), 'a', "$edition: a restore without the trigger keeps the row and its id");
-
-	$node->safe_psql($edition, q{
-		CREATE TABLE ledger (LIKE payment) PARTITION BY LIST (account);
-		CREATE TABLE ledger_default PARTITION OF ledger DEFAULT;
-		ALTER TABLE ledger ATTACH PARTITION payment FOR VALUES IN (1);
-		GRANT ALL ON ledger TO sink});
-	is(ask($sink, pay('h'), (map { "UPDATE ledger SET account = $_" } 2, 1), 'TABLE ledger'),
-		'0A000 0A000 a|2|10', "$edition: on a partition the trigger fails, and a moving row stays");
-	end_session($sink);
-	return;
-}
-
 sub report
 {
 	my (@ids) = @_;
 
-	return pay(@ids) =~ s/payment/incoming_reading/r;
+	return 'INSERT INTO incoming_reading VALUES ' . join ', ', map { "('$_', 1, 10)" } @ids;
 }
 
 sub test_view_trigger
@@ -168,12 +122,17 @@ sub test_view_trigger
 	is(ask($sink, report('d')), '42501', "$edition: and a missing grant on the table");
 	$node->safe_psql($edition, q{
 		GRANT INSERT ON reading TO sink;
-		CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM FROM payment; RETURN NEW; END';
+		CREATE TABLE audited ();
+		GRANT SELECT ON audited TO sink;
+		CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM FROM audited; RETURN NEW; END';
 		CREATE TRIGGER audit BEFORE INSERT ON reading FOR EACH ROW EXECUTE FUNCTION audit()});
 	is(ask($sink, report(qw(d e))) . $stored->(), 'a b c d e',
 		"$edition: those rows can be sent again, and the table's trigger keeps its search path");
+	is(ask($sink, 'BEGIN', "SELECT inbox.idem_claim('half-done', 'readings')", report('h'), 'COMMIT'),
+		'claimed 2D000', "$edition: the trigger completes only its own claim");
 	test_no_operator('view_trigger', $sink);
-	test_split_message('view_trigger', $sink, 'incoming_reading', q{SELECT count(*) FROM reading WHERE message_id ^@ 'split'});
+	test_split_message('view_trigger', $sink, 'reading',
+		sub { "INSERT INTO incoming_reading SELECT $_[0], line, 5 FROM generate_series(1, 3) line" });
 	test_refill('view_trigger', 'reading', $sink, report('a'));
 
 	is($stored->('SET session_replication_role = replica', report('g')), 'a', "$edition: a replica's session stores nothing");
@@ -226,6 +185,8 @@ sub test_staging_load
 	is(answers_as($node, $edition, 'loader', "SET lock_timeout = '10s'", $load), '10', "$edition: another takes the other rows");
 	is(ask($loader, 'COMMIT', $load, $sold), '2D000 60 182|182', "$edition: a load completes only its own claims");
 	test_no_operator('staging_load', $loader);
+	test_split_message('staging_load', $loader, 'sale',
+		sub { "INSERT INTO staged_sale (message_id, title, copies) SELECT $_[0], 'Dune', line FROM generate_series(1, 3) line" }, $load);
 	test_refill('staging_load', 'sale', $loader, stage(1, 1), $load);
 	end_session($loader);
 	return;
@@ -235,7 +196,6 @@ foreach my $name (qw(extension portable))
 {
 	$edition = $name;
 	create_edition($node, $edition);
-	test_row_trigger();
 	test_view_trigger();
 	test_staging_load();
 }

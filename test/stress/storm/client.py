@@ -38,6 +38,7 @@ class Client:
         self.started = started
         self.database = database
         self.transactions = 0
+        self.is_unfinished = False
         self.held = []
 
     def work(self):
@@ -107,14 +108,21 @@ class Client:
         try:
             self.run("BEGIN ISOLATION LEVEL " + self.random.choice(ISOLATION))
             self.steps(self.plan())
-            if self.random.random() < 0.2:
-                self.run("SELECT idem_finish('1'::jsonb)")
+            # The step "complete" may have completed a claim by its id.
+            self.is_unfinished = (self.holds_claim() and self.random.random() < 0.02
+                                  and all(op[0] != "complete" for op in self.ops))
+            if self.holds_claim() and not self.is_unfinished:
+                self.run("SELECT idem_finish('1'::jsonb)" if self.random.random() < 0.2
+                         else "SELECT idem_complete()")
         except psycopg2.Error as error:
             self.end(start, start, "refused", error)
             if not self.session.lost():
                 self.run_quietly("ROLLBACK")
             return
         self.finish(start)
+
+    def holds_claim(self):
+        return any(op[0] == "claim" and op[3] == "claimed" and not op[6] for op in self.ops)
 
     def run_quietly(self, sql):
         try:
@@ -308,11 +316,16 @@ class Client:
         except psycopg2.Error as error:
             if self.session.lost():
                 self.end(start, last, unknown, error)
+            elif self.is_unfinished and error.pgcode == "2D000":
+                self.end(start, last, "refused")
+                self.history.write("N", "unfinished claims refused", 1)
             else:
                 self.end(start, last, "refused", error)
                 self.run_quietly("ROLLBACK")
             return
         self.end(start, last, how)
+        if self.is_unfinished and verb != "ROLLBACK":
+            self.history.write("O", self.txn, "ended well without idem_complete()")
         if how == "committed":
             self.hold()
 

@@ -72,7 +72,8 @@ class Packer(Other):
 
     def deliver(self, count):
         """The last batch again, which is well within its retention, and a new one."""
-        claim = """SELECT message_id FROM idem_claim_many(%s, %s) WHERE outcome <> %s"""
+        claim = """SELECT message_id FROM (SELECT *, idem_complete() FROM idem_claim_many(%s, %s) OFFSET 0) c
+                   WHERE outcome <> %s"""
         if self.batch:
             for (message,) in self.attempt("claim", claim, (self.batch, BRIEF, "duplicate")) or ():
                 self.history.write("O", f"{BRIEF} {message}", "gone within its retention")

@@ -33,7 +33,8 @@ class Retrier(Other):
         elif verb == "copy":
             self.process("copies processed", "idem_claim(%(id)s, %(c)s)", message)
         else:
-            due = self.attempt("claim", "SELECT message_id FROM idem_retry_next(%(c)s, 2)", message)
+            due = self.attempt("claim", "SELECT message_id FROM idem_retry_take(%(c)s, 2, '0')",
+                               message)
             for (letter,) in due or ():
                 self.process("retries processed", "idem_claim_retry(%(id)s, %(c)s)",
                              {**message, "id": letter})
@@ -44,4 +45,4 @@ class Retrier(Other):
             self.count(what, len(self.attempt("claim", sql, message) or ()))
 
     def process(self, what, claim, message):
-        self.note(what, WORK.format(claim) + " RETURNING pg_sleep(0.02)", message)
+        self.note(what, WORK.format(claim) + " RETURNING pg_sleep(0.02), idem_complete()", message)

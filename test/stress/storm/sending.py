@@ -19,7 +19,8 @@ WRITE = """
     INSERT INTO written SELECT %(token)s, * FROM changed"""
 HANDLE = """
     WITH claim AS (SELECT {} AS outcome),
-         work AS (INSERT INTO handled SELECT %(token)s FROM claim WHERE outcome = 'claimed')
+         work AS (INSERT INTO handled SELECT %(token)s FROM claim WHERE outcome = 'claimed'
+                  RETURNING idem_complete())
     SELECT outcome::text FROM claim"""
 STORE = "SELECT idem_set_key(%(id)s, 'billing', %(key)s) WHERE {}"
 IS_DRAINED = """

@@ -10,6 +10,9 @@ import psycopg2
 
 # Seconds.  Only a hang should reach this, even on a starved machine.
 TIMEOUT = 900
+# Otherwise the server has no setting of the inbox.
+PRELOADING = ("shared_preload_libraries = 'idem_inbox'\nidem_inbox.naptime = 1s\n"
+              if os.environ.get("STORM_PRELOAD") == "yes" else "")
 
 
 def command(*words):
@@ -26,14 +29,9 @@ class Server:
         os.mkdir(self.directory + "/space")
         self.create()
         with open(self.data + "/postgresql.conf", "a") as f, open(conf) as load:
-            f.write(load.read() + f"""
+            f.write(load.read() + PRELOADING + f"""
                 listen_addresses = ''
                 unix_socket_directories = '{self.directory}'
-                shared_preload_libraries = 'idem_inbox'
-                idem_inbox.naptime = 1s
-                idem_inbox.lone_claim = off
-                idem_inbox.lease = 0
-                idem_inbox.retention = 1min
                 fsync = off
                 restart_after_crash = on
                 max_connections = 200

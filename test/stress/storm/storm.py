@@ -33,7 +33,8 @@ HAS_REPACK = shutil.which("pg_repack", path=os.path.dirname(shutil.which("pg_ctl
 REQUIRED = (
     "step: packed", "step: merged", "step: expired", "step: vacuumed",
     "records packed by idem_pack()", "idem_check() done", "killed", "terminated", "restarted",
-    "claim claimed", "claim duplicate", "complete True", "takeover True", "abandon True",
+    "claim claimed", "claim duplicate", "unfinished claims refused",
+    "complete True", "takeover True", "abandon True",
     "forget True", "snapshots compared", "COMMIT PREPARED done",
     "maintenance: REINDEX TABLE CONCURRENTLY done", "maintenance: VACUUM FULL done",
     "letters stored", "letters replayed", "retries processed", "copies processed",

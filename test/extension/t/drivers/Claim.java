@@ -5,7 +5,7 @@ import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
-import java.sql.SQLWarning;
+import java.sql.SQLException;
 import java.sql.Statement;
 
 public class Claim {
@@ -18,10 +18,8 @@ public class Claim {
 				result.next();
 				System.out.println(scene + ": " + result.getString(1));
 			}
-			for (SQLWarning warning = claim.getWarnings(); warning != null;
-					warning = warning.getNextWarning())
-				System.out.println(scene + ": " + warning.getSQLState() + " "
-					+ warning.getMessage());
+		} catch (SQLException error) {
+			System.out.println(scene + ": " + error.getSQLState());
 		}
 	}
 
@@ -29,11 +27,11 @@ public class Claim {
 		try (Connection connection = DriverManager.getConnection(args[0]);
 				Statement work = connection.createStatement()) {
 			claim(connection, "default");
-			work.executeUpdate("INSERT INTO work VALUES ('jdbc')");
 
 			connection.setAutoCommit(false);
 			claim(connection, "transaction");
 			work.executeUpdate("INSERT INTO work VALUES ('jdbc')");
+			work.execute("SELECT idem_complete()");
 			connection.commit();
 			claim(connection, "transaction");
 			connection.commit();
