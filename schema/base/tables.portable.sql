@@ -19,3 +19,6 @@ BEGIN
 		END IF;
 	END LOOP;
 END $$;
+
+-- Only the extension can refuse other roles' code.  Here each claim would have to search for it.
+CREATE OR REPLACE FUNCTION @schema@._idem_require_own_code() RETURNS void LANGUAGE sql AS '';

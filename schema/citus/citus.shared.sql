@@ -56,7 +56,11 @@ LANGUAGE plpgsql SECURITY DEFINER @settings@ AS $$
 DECLARE
 	relation regclass;
 BEGIN
-	IF current_setting('idem.joined_citus', true) = 'yes' OR NOT @private@._idem_has_citus() THEN
+	IF current_setting('idem.joined_citus', true) = 'yes' THEN
+		RETURN;
+	END IF;
+	PERFORM @private@._idem_require_own_code();
+	IF NOT @private@._idem_has_citus() THEN
 		RETURN;
 	END IF;
 	relation := @private@._idem_citus_table();
@@ -196,6 +200,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	obstacle record;
 BEGIN
+	PERFORM @private@._idem_require_own_code();
 	PERFORM @private@._idem_check_writable('idem_use_citus');
 	IF NOT @private@._idem_has_citus() THEN
 		RAISE undefined_object USING MESSAGE = 'extension "citus" does not exist in this database',

@@ -3,10 +3,13 @@
 --
 CREATE FUNCTION idem_health_citus()
 	RETURNS TABLE (status text, detail text, hint text)
-	LANGUAGE sql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+	LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
 	SET search_path = pg_catalog, pg_temp
 AS $$
-	SELECT * FROM idem_inbox_private._idem_health_citus()
+BEGIN
+	PERFORM idem_inbox_private._idem_require_own_code();
+	RETURN QUERY SELECT * FROM idem_inbox_private._idem_health_citus();
+END
 $$;
 COMMENT ON FUNCTION idem_health_citus() IS
 'internal: for idem_health(), an inbox that is not set up for Citus, and tables of it that Citus manages';

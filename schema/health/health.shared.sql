@@ -15,6 +15,7 @@ DECLARE
 	only_in text;
 	no_finding text;
 	check_call text;
+	is_refused bool;
 BEGIN
 	FOR "check", only_in, no_finding IN VALUES
 		('maintenance', NULL, 'Maintenance is up to date.'),
@@ -53,13 +54,21 @@ BEGIN
 				detail := 'The check could not run because a table is locked.';
 				hint := 'SELECT pid, relation::regclass, granted FROM pg_locks WHERE mode = ''AccessExclusiveLock'';';
 			WHEN OTHERS THEN
+				-- Another role's object makes the checks fail that would use it.
+				is_refused := false;
 				IF edition = 'extension' AND SQLSTATE = '42501' THEN
-					RAISE insufficient_privilege USING MESSAGE = SQLERRM,
-						HINT = 'idem_health() requires the privileges of pg_monitor, or idem_grant(role, ''monitor'').';
+					IF has_function_privilege(home || '.idem_health_triggers()', 'EXECUTE') THEN
+						EXECUTE format('SELECT bool_or(status = ''error'') FROM %s.idem_health_triggers()', home) INTO is_refused;
+					END IF;
+					IF is_refused IS NOT TRUE THEN
+						RAISE insufficient_privilege USING MESSAGE = SQLERRM,
+							HINT = 'idem_health() requires the privileges of pg_monitor, or idem_grant(role, ''monitor'').';
+					END IF;
 				END IF;
 				status := 'error';
 				detail := format('The check could not run: %s.', SQLERRM);
-				hint := format('SELECT * FROM %s; -- shows the full error', check_call);
+				hint := CASE WHEN is_refused THEN '-- Follow the hint of the check "triggers".'
+						ELSE format('SELECT * FROM %s; -- shows the full error', check_call) END;
 		END;
 		RETURN NEXT;
 	END LOOP;

@@ -31,9 +31,13 @@ REVOKE ALL ON FUNCTION idem_inbox_private._idem_last_error() FROM PUBLIC;
 CREATE FUNCTION idem_inbox_private._idem_stall(
 	OUT blocker text, OUT description text, OUT remedy text, OUT is_certain bool, OUT last_error text
 ) RETURNS record
-	LANGUAGE sql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+	LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
 	SET search_path = pg_catalog, pg_temp
 AS $$
-	SELECT b.*, idem_inbox_private._idem_last_error() FROM idem_inbox_private._idem_blocker() b
+BEGIN
+	PERFORM idem_inbox_private._idem_require_own_code();
+	SELECT b.*, idem_inbox_private._idem_last_error() INTO blocker, description, remedy, is_certain, last_error
+	FROM idem_inbox_private._idem_blocker() b;
+END
 $$;
 REVOKE ALL ON FUNCTION idem_inbox_private._idem_stall() FROM PUBLIC;

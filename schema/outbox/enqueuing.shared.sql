@@ -67,6 +67,7 @@ DECLARE
 	assigned bigint;
 	ignored text;		-- an assignment costs less than PERFORM
 BEGIN
+	ignored := @refuse_foreign_triggers@;
 	IF isolation <> 'serializable' THEN
 		SELECT place INTO previous FROM @private@.idem_outbox
 		WHERE consumer_id = NEW.consumer_id AND ordering_key = NEW.ordering_key
@@ -80,7 +81,6 @@ BEGIN
 	assigned := @private@._idem_next_place(clock_timestamp(), previous);
 
 	-- Unlike an index, the TID takes no predicate lock.  It is stale if the row has changed.
-	ignored := @refuse_foreign_triggers@;
 	UPDATE @private@.idem_outbox SET place = assigned WHERE ctid = NEW.ctid;
 	IF NOT FOUND THEN
 		UPDATE @private@.idem_outbox SET place = assigned WHERE id = NEW.id AND place = NEW.place;

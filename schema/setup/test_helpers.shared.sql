@@ -37,6 +37,7 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@.idem_reset() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
+	PERFORM @private@._idem_require_own_code();
 	PERFORM @private@._idem_check_writable('idem_reset');
 	PERFORM @private@._idem_reset_state();
 	-- TRUNCATE would wait for every idle transaction that has read the inbox.  Some
@@ -50,6 +51,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	seconds numeric;
 BEGIN
+	PERFORM @private@._idem_require_own_code();
 	PERFORM @private@._idem_check_writable('idem_age');
 	IF age IS NULL THEN
 		RAISE null_value_not_allowed USING MESSAGE = 'age must not be null';

@@ -26,6 +26,7 @@ typedef struct IdemStatement
 	MemoryContext caller_context;
 } IdemStatement;
 
+extern bool idem_is_own_trigger(const Trigger *trigger);
 extern bool idem_has_user_triggers(Relation table);
 extern void idem_statement_begin(IdemStatement *statement, Relation table,
 								 HeapTuple old_row, HeapTuple new_row);
