@@ -1,11 +1,10 @@
 #!/bin/bash
-# report.sh [VARIABLE...]: copies each $results/NAME.md into docs/internals/benchmarks.md,
-# between <!-- NAME --> and <!-- end -->.  Those of the variables that are set
+# report.sh [VARIABLE...]: copies each $results/NAME.md between <!-- NAME --> and <!-- end -->, in
+# docs/internals/benchmarks.md if that has the marker, and otherwise in bench/README.md.  Those of the variables that are set
 # become part of the command shown.
 
 set -eu
 top=$(cd "$(dirname "$0")/.." && pwd)
-document=$top/docs/internals/benchmarks.md
 
 options=
 for name; do
@@ -24,6 +23,8 @@ TEXT
 
 for file in "$results"/*.md; do
     name=$(basename "$file" .md)
+    document=$top/docs/internals/benchmarks.md
+    grep -qx "<!-- $name -->" "$document" || document=$top/bench/README.md
     if ! grep -qx "<!-- $name -->" "$document"; then
         printf '\n<!-- %s -->\n<!-- end -->\n' "$name" >>"$document"
     fi

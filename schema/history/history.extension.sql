@@ -1,5 +1,5 @@
 --
--- Packed records; see docs/internals/storage.md
+-- Packed records; see src/STORAGE.md
 --
 -- pg_dump orders tables by name, so a restore brings a segment's blocks and
 -- filter before the segment, and all of them before idem_record.

@@ -62,7 +62,7 @@ def database(create_database):
 
 @pytest.fixture(params=cases(COMMANDS))
 def host(request, database, daemons, directory):
-    (directory / "receiver.py").write_text(example(PAGE, "python"))
+    (directory / "receiver.py").write_text((TOP / "examples/python/stripe_webhook.py").read_text())
     role = database.info.dbname
     environment = dict(
         os.environ, WEBHOOK_SECRET=SECRET, CRON_SECRET="cron", PGUSER=role, HOST="127.0.0.1",
