@@ -10,8 +10,43 @@ use IdemPortable;
 use IdemTest qw(bare_claims no_worker);
 use IPC::Run;
 use PostgreSQL::Test::Utils;
+use version;
 
-our @EXPORT_OK = qw(as check_each_path copy_of dump_of restore);
+our @EXPORT_OK = qw(as check_each_path copy_of dump_of is_served release_before release_node restore
+  switch_to_this_build without_old_parts);
+
+# release_node SETTING...: a running server that finds the files of the release in $RELEASE_DIR.
+sub release_node
+{
+	my (@settings) = @_;
+
+	return IdemTest::new_node('main', extension => 0,
+		conf => [ slurp_file("$ENV{RELEASE_DIR}/load.conf"), 'log_statement = none', @settings ]);
+}
+
+# switch_to_this_build NODE: as if this build's files had replaced the release's.
+sub switch_to_this_build
+{
+	my ($node) = @_;
+
+	$node->append_conf('postgresql.conf', slurp_file($ENV{TEMP_CONFIG}));
+	$node->restart;
+	return;
+}
+
+# Whether this build's library works with the release's SQL objects.
+sub is_served
+{
+	return scalar $ENV{RELEASE_LAYOUT} =~ /served/;
+}
+
+# release_before VERSION
+sub release_before
+{
+	my ($version) = @_;
+
+	return version->parse("v$ENV{RELEASE_VERSION}") < version->parse("v$version");
+}
 
 # as NODE, ROLE, DATABASE, SQL: the rows and any error, on one line.
 sub as
@@ -40,6 +75,16 @@ sub dump_of
 	IPC::Run::run([ 'pg_dump', @options, $node->connstr($database) ], '>' => \my $dump)
 	  or die "could not dump $database\n";
 	return $dump;
+}
+
+# without_old_parts NODE, DUMP: the dump, after the filter that is installed with the extension.
+sub without_old_parts
+{
+	my ($node, $dump) = @_;
+	my $filter = IdemTest::script_directory($node) . '/idem_inbox_early_dump.sed';
+
+	IPC::Run::run([ 'sed', '-E', '-f', $filter ], \$dump, \my $filtered) or die "could not run $filter\n";
+	return $filtered;
 }
 
 # restore NODE, DATABASE, DUMP: into a new database, with ON_ERROR_STOP.  Returns its name.
@@ -83,9 +128,8 @@ sub check_each_path
 		$verify->($edition, copy_of($node, $edition, "${edition}_released"));
 	}
 
-	$node->append_conf('postgresql.conf', slurp_file($ENV{TEMP_CONFIG}));
-	$node->restart;
-	$verify->('extension', copy_of($node, 'extension', 'not_updated'));
+	switch_to_this_build($node);
+	$verify->('extension', copy_of($node, 'extension', 'not_updated')) if is_served();
 
 	foreach my $edition (sort keys %install)
 	{

@@ -1,5 +1,5 @@
 # The messages that the four calls of the release in $RELEASE_DIR have stored arrive whole in each
-# edition, in place and by dump, and are processed once.  Run by test/upgrade/data.
+# edition, in place and by dump, and are processed once.  Run by test/upgrade/run.
 
 use strict;
 use warnings;

@@ -1,12 +1,13 @@
 # In each edition, this build has the public functions, views, columns, settings and grants of
-# the last release, which is in $RELEASE_DIR.  Run by test/upgrade/data.
+# the last release, which is in $RELEASE_DIR.  Run by test/upgrade/run.
 
 use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../support";
+use lib "$FindBin::RealBin/../support", $FindBin::RealBin;
 use IdemPortable;
+use IdemRelease qw(switch_to_this_build);
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -62,8 +63,7 @@ my %released = (
 	extension => describe('released_extension', 'CREATE EXTENSION idem_inbox'),
 	portable => describe('released_portable', slurp_file("$ENV{RELEASE_DIR}/src/portable/idem_inbox.sql")));
 
-$node->append_conf('postgresql.conf', slurp_file($ENV{TEMP_CONFIG}));
-$node->restart;
+switch_to_this_build($node);
 my %today = (
 	extension => describe('extension', 'CREATE EXTENSION idem_inbox'),
 	portable => describe('portable', IdemPortable::script()));

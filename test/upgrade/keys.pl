@@ -1,18 +1,17 @@
 # The held letters, unsent messages and unfinished effects of the release in $RELEASE_DIR arrive whole
-# in each edition, in place and by dump, and go on as they would have there.  Run by test/upgrade/data.
+# in each edition, in place and by dump, and go on as they would have there.  Run by test/upgrade/run.
 
 use strict;
 use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../support", $FindBin::RealBin;
-use IdemRelease qw(as check_each_path);
+use IdemRelease qw(as check_each_path release_node);
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $node = IdemTest::new_node('main', extension => 0,
-	conf => [ slurp_file("$ENV{RELEASE_DIR}/load.conf"), 'log_statement = none' ]);
+my $node = release_node();
 
 my $contents = q{
 	SELECT jsonb_strip_nulls(to_jsonb(l) - 'cause') FROM idem_letter l

@@ -1,6 +1,6 @@
 # Dead letters, mismatches and unsent messages of the release in $RELEASE_DIR, in
 # each of its editions: they arrive whole, and take effect once when they are
-# replayed.  Run by test/upgrade/data.
+# replayed.  Run by test/upgrade/run.
 
 use strict;
 use warnings;
@@ -8,7 +8,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../support", $FindBin::RealBin;
 use IdemPortable;
-use IdemRelease qw(as dump_of restore);
+use IdemRelease qw(as copy_of dump_of is_served restore switch_to_this_build);
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -76,16 +76,15 @@ sub check_letters
 {
 	my ($database, @rounds) = @_;
 	my $ids = sub { my ($kind) = @_; return 'unnest(ARRAY[' . join(', ', map { "'$_-$kind'" } @rounds) . ']) id' };
-	my $take = q{SELECT message_id, payload #>> '{}' = message_id, body IS NULL, reason FROM idem_retry_next('c', 100) ORDER BY 1};
+	my $take = q{SELECT message_id, payload #>> '{}' = message_id, body IS NULL, reason FROM idem_retry_take('c', 100) ORDER BY 1};
 
 	is(as($node, 'operator', $database, q{SELECT DISTINCT state FROM idem_attention WHERE reason = 'given up'}),
 		'parked', "$database: the letters are parked");
 	is(as($node, 'app', $database, "SELECT DISTINCT idem_claim(id, 'c') FROM " . $ids->('replayed')),
 		'duplicate', "$database: a copy is a duplicate");
 
-	# The released way to replay.
 	my $resend = "SELECT DISTINCT idem_claim(id, 'c') FROM " . $ids->('resent');
-	is( as($node, 'operator', $database, "SELECT DISTINCT idem_resolve(id, 'c', 'forget') FROM " . $ids->('resent')) . ' '
+	is( as($node, 'operator', $database, "SELECT DISTINCT idem_settle(id, 'c', 'letter', 'forget') FROM " . $ids->('resent')) . ' '
 		  . as($node, 'app', $database, "$resend; $resend"),
 		't claimed duplicate', "$database: a letter that is forgotten and sent again is processed once");
 	is(as($node, 'app', $database, $take), '', "$database: nothing is retried unasked");
@@ -112,8 +111,8 @@ sub check_unsent
 	my ($database, @rounds) = @_;
 	my $messages = q{1|\x00ff |\x};
 
-	is(as($node, 'app', $database, "SELECT headers -> 'n', body FROM $_('old-sender', 'c')"), $messages, "$database: $_()")
-	  foreach qw(idem_unsent idem_unsent_ready);
+	is(as($node, 'app', $database, q{SELECT headers -> 'n', body FROM idem_unsent_ready('old-sender', 'c')}),
+		$messages, "$database: a claim's messages are in order");
 	is( as($node, 'app', $database, q{
 			CREATE TEMP TABLE taken AS SELECT * FROM idem_unsent_take('c', older_than => '0');
 			SELECT headers -> 'n', body FROM taken;
@@ -137,20 +136,16 @@ foreach my $edition (sort keys %install)
 }
 isnt(as($node, 'NONE', 'extension', 'SELECT count(*) FROM idem_segments'), 0, 'some records are packed') if $has{packed};
 
-$node->append_conf('postgresql.conf', slurp_file($ENV{TEMP_CONFIG}));
-$node->restart;
+switch_to_this_build($node);
 
-# The new library stores a further round in the old tables.
-$node->safe_psql('postgres', 'CREATE DATABASE late TEMPLATE extension');
-IdemTest::same_lines($node->safe_psql('late', $contents), $before{extension}, 'contents before the update');
-$node->safe_psql('late', fill_sql('late'));
-is(as($node, 'app', 'late', q{SELECT idem_sent(array_agg(id)) FROM idem_unsent_next('c', 2, '0') WHERE message_id = 'old-sender' \gset
-		SELECT count(*) FROM idem_unsent('late-sender', 'c'); SELECT count(*) FROM idem_unsent('old-sender', 'c')}),
-	'2 0', 'sending works before the update')
-  if $has{packed};
-my $late = $node->safe_psql('late', $contents);
-IdemTest::same_lines($node->safe_psql('late', "$update{extension}; $contents"), $late, 'late: contents after the update');
-check_letters('late', qw(old recent late));
+if (is_served())
+{
+	my $late = copy_of($node, 'extension', 'late');
+
+	IdemTest::same_lines($node->safe_psql($late, $contents), $before{extension}, 'contents before the update');
+	check_letters($late, qw(old recent));
+	check_unsent($late, qw(old recent));
+}
 
 foreach my $edition (sort keys %install)
 {

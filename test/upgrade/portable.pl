@@ -1,5 +1,5 @@
 # Fills the portable edition of the release in $RELEASE_DIR, then runs today's
-# file over it, in place and after a restore.  Run by test/upgrade/data.
+# file over it, in place and after a restore.  Run by test/upgrade/run.
 
 use strict;
 use warnings;

@@ -1,5 +1,5 @@
 # Updates the portable edition of the release in $RELEASE_DIR while it is in
-# use.  Run by test/upgrade/data.
+# use.  Run by test/upgrade/run.
 
 use strict;
 use warnings;
@@ -14,7 +14,6 @@ use Test::More;
 
 my $node = IdemTest::new_node('main', extension => 0, conf => [ 'max_connections = 40', 'log_statement = none' ]);
 my $released = slurp_file("$ENV{RELEASE_DIR}/src/portable/idem_inbox.sql");
-my $sends = $released =~ /idem_send/;
 my $update = IdemPortable::script();
 
 # A new database with the release, in which the message "old" has been processed.
@@ -61,12 +60,10 @@ my @open = (
 	[ 'a batch', q{SELECT idem_claim_many(ARRAY['m', 'n'], 'c')}, q{SELECT idem_finish('2'), idem_result('n', 'c')}, '2|2' ],
 	[ 'an attempt', q{SELECT idem_begin('m', 'c')}, q{SELECT idem_complete('m', 'c', '2', 1), idem_result('m', 'c')}, 't|2' ],
 	[ 'a position', q{SELECT idem_claim_position('known', 2, 'c')}, q{SELECT idem_claim('m', 'c'), idem_finish()}, 'claimed|2' ],
-	[ 'a reader', q{TABLE idem_streams}, q{SELECT idem_dead('m', 'c', 'why'); SELECT error FROM idem_attention}, 't why' ]);
-push @open,
-  [ 'a send', q{SELECT idem_claim('m', 'c'), idem_send('q', 'a')}, q{SELECT idem_send('q', 'b') IS NULL, idem_finish()}, 'f|1' ],
-  [ 'a sweeper', q{SELECT idem_sent(ARRAY[gen_random_uuid()])}, q{SELECT idem_claim('m', 'c'), idem_finish()}, 'claimed|1' ]
-  if $sends;
-push @open, [ 'a setting', q{SELECT retention FROM idem_setting}, q{SELECT idem_begin('m', 'c')}, '(claimed,1)' ];
+	[ 'a reader', q{TABLE idem_streams}, q{SELECT idem_dead('m', 'c', 'why'); SELECT error FROM idem_attention}, 't why' ],
+	[ 'a send', q{SELECT idem_claim('m', 'c'), idem_send('q', 'a')}, q{SELECT idem_send('q', 'b') IS NULL, idem_finish()}, 'f|1' ],
+	[ 'a sweeper', q{SELECT idem_sent(ARRAY[gen_random_uuid()])}, q{SELECT idem_claim('m', 'c'), idem_finish()}, 'claimed|1' ],
+	[ 'a setting', q{SELECT retention FROM idem_setting}, q{SELECT idem_begin('m', 'c')}, '(claimed,1)' ]);
 use_database('released');
 foreach my $case (@open)
 {
@@ -98,15 +95,15 @@ my @waiting = (
 		'(2,claimed) (3,claimed) f|2' ],
 	[ q{SELECT idem_claim_position('gap', 5, 'c', after => 4)}, 'out_of_order' ],
 	[ q{SELECT idem_dead_position('other gap', 5, 'c', 'why', after => 4)}, 'out_of_order' ],
-	[ q{SELECT state FROM idem_status('old', 'c')}, 'completed' ]);
-push @waiting, [ q{SELECT count(*) FROM idem_unsent_next('c')}, '0' ], [ q{SELECT count(*) FROM idem_unsent('old', 'c')}, '0' ],
-  [ q{SELECT idem_sent(ARRAY[gen_random_uuid()])}, '0' ],
-  [ q{SELECT idem_dead('j', 'c', 'why', '7'); SELECT idem_replay('c', ARRAY['j']), idem_claim_retry('j', 'c')}, 't 1|claimed' ],
-  [ q{SELECT idem_resolve('k', 'c', 'forget')}, 'f' ]
-  if $sends;
-# These read idem_setting first, which can gain a column.
-push @waiting, [ q{SELECT idem_get_retention('c')}, '14 days' ], [ q{SELECT FROM idem_set_retention('14 days')}, '' ]
-  if $released =~ /idem_get_retention/;
+	[ q{SELECT state FROM idem_status('old', 'c')}, 'completed' ],
+	[ q{SELECT count(*) FROM idem_unsent_take('c')}, '0' ],
+	[ q{SELECT count(*) FROM idem_unsent_ready('old', 'c')}, '0' ],
+	[ q{SELECT idem_sent(ARRAY[gen_random_uuid()])}, '0' ],
+	[ q{SELECT idem_dead('j', 'c', 'why', '7'); SELECT idem_replay('c', ARRAY['j']), idem_claim_retry('j', 'c')}, 't 1|claimed' ],
+	[ q{SELECT idem_settle('k', 'c', 'letter', 'forget')}, 'f' ],
+	# These read idem_setting first, which can gain a column.
+	[ q{SELECT idem_get_retention('c')}, '14 days' ],
+	[ q{SELECT FROM idem_set_retention('14 days')}, '' ]);
 my $database = use_database('waiting');
 my $updater = $node->background_psql($database);
 my $file = $node->basedir . '/update.sql';
@@ -122,10 +119,9 @@ my @scripts = (
 	q{SELECT idem_claim(:id, 'c', max_wait => '1h'); SELECT idem_finish('1')},
 	q{SELECT idem_claim_position('s' || :client_id, :id, 'c'); SELECT idem_finish()},
 	q{SELECT idem_begin(:id, 'c'); SELECT idem_complete(:id, 'c', '1', 1)},
-	q{SELECT idem_result('old', 'c')});
-push @scripts, q{SELECT idem_claim(:id, 'c'); SELECT idem_send('q', 'body'); SELECT idem_finish('1')},
-  q{SELECT idem_sent(ARRAY(SELECT id FROM idem_unsent_next('c', 10, '0')))}
-  if $sends;
+	q{SELECT idem_result('old', 'c')},
+	q{SELECT idem_claim(:id, 'c'); SELECT idem_send('q', 'body'); SELECT idem_finish('1')},
+	q{SELECT idem_sent(ARRAY(SELECT id FROM idem_unsent_take('c', 10, '0')))});
 $database = use_database('loaded');
 $node->safe_psql($database, 'CREATE SEQUENCE ids');
 my @files = map { $node->basedir . "/load$_.sql" } 0 .. $#scripts;

@@ -1,5 +1,5 @@
 # What states.sql leaves in each edition of the release in $RELEASE_DIR arrives whole, in
-# place and by dump, and goes on as it would have there.  Run by test/upgrade/data.
+# place and by dump, and goes on as it would have there.  Run by test/upgrade/run.
 
 use strict;
 use warnings;
@@ -7,7 +7,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../support", $FindBin::RealBin;
 use IdemPortable;
-use IdemRelease qw(as copy_of dump_of restore);
+use IdemRelease qw(as copy_of dump_of is_served restore switch_to_this_build);
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -74,20 +74,13 @@ sub claim_sql
 	return "SELECT $columns FROM unnest('{$list}'::text[]) id, $function(id, 'c') outcome;";
 }
 
-sub take_sql
-{
-	my ($function) = @_;
-
-	return "SELECT message_id, encode(body, 'escape'), headers, failures
-			FROM $function('c', 100) ORDER BY 1;";
-}
-
 sub check_letters
 {
 	my ($database, $is_updated) = @_;
 	my $app = sub { return as($node, 'app', $database, "@_") };
 	my ($copies, $outcomes) = letters_with(1);
 	my ($due, $retries) = letters_with(2);
+	my $take = $is_updated ? q{idem_retry_take('c', 100)} : q{idem_retry_next('c', 100)};
 	my @replayable = ('forgotten', 'last try', 'parked', 'payload');
 
 	is( as($node, 'NONE', $database, q{
@@ -100,10 +93,7 @@ sub check_letters
 			SELECT idem_claim_position('position', 8, 'c'), idem_claim('mismatch', 'c', 'second')}),
 		'duplicate|mismatch', "$database: a skipped position, and a reused id");
 
-	is($app->('BEGIN;', take_sql('idem_retry_take'), 'ROLLBACK'),
-		$retries, "$database: a runner gets the due letters")
-	  if $is_updated;
-	is($app->(take_sql('idem_retry_next')),
+	is($app->("SELECT message_id, encode(body, 'escape'), headers, failures FROM $take ORDER BY 1"),
 		$retries, "$database: a retry loop gets the due letters");
 	is($app->((claim_sql('idem_claim_retry', 'DISTINCT outcome', @$due)) x 2),
 		'claimed duplicate', "$database: they take effect once");
@@ -112,7 +102,7 @@ sub check_letters
 		'duplicate|mismatch', "$database: with the fingerprint of their content");
 
 	is( as($node, 'operator', $database, q{SELECT idem_replay('c')}) . ' '
-		  . $app->(q{SELECT message_id FROM idem_retry_next('c', 100) ORDER BY 1}),
+		  . $app->("SELECT message_id FROM $take ORDER BY 1"),
 		"4 @replayable", "$database: a replay offers the parked messages that have content");
 	is( $app->(claim_sql('idem_claim_retry', 'DISTINCT outcome', @replayable),
 			claim_sql('idem_claim', 'DISTINCT outcome', @replayable),
@@ -147,8 +137,9 @@ sub check_unsent
 	  foreach qw(fresh failing);
 	is(sweep($database, $_), '', "$database: the $_ queue waits for its first message")
 	  foreach qw(leased parked stream);
-	as($node, 'app', $database, q{
-		SELECT idem_sent(ARRAY[id]) FROM idem_unsent('m', 'leased') WHERE body = '1'});
+	$node->safe_psql($database, q{
+		SELECT idem_sent(ARRAY[id]) FROM idem_outbox JOIN idem_consumer USING (consumer_id)
+		WHERE name = 'leased' AND body = '1'});
 	is(sweep($database, 'leased'), '2 3', "$database: a confirmation releases the held messages");
 	as($node, 'operator', $database, q{SELECT idem_replay('parked'), idem_replay('stream')});
 	is(sweep($database, $_), '1 2 3', "$database: so does a replay of the $_ queue")
@@ -214,9 +205,8 @@ foreach my $edition (sort keys %install)
 is($node->safe_psql('extension', 'SELECT max(get_byte(data, 0)) FROM idem_history_block'),
 	2, 'the history has blocks of format 2');
 
-$node->append_conf('postgresql.conf', slurp_file($ENV{TEMP_CONFIG}));
-$node->restart;
-check(copy_of($node, 'extension', 'not_updated'), $before{extension}, 0);
+switch_to_this_build($node);
+check(copy_of($node, 'extension', 'not_updated'), $before{extension}, 1) if is_served();
 
 foreach my $edition (sort keys %install)
 {

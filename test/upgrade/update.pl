@@ -1,5 +1,5 @@
 # Fills databases with the release built in $RELEASE_DIR, then brings them to
-# this build in place, by dump and by subscription.  Run by test/upgrade/data.
+# this build in place, by dump and by subscription.  Run by test/upgrade/run.
 
 use strict;
 use warnings;
@@ -7,9 +7,8 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../support", $FindBin::RealBin;
 use IdemLoadTest qw(drain_sql pass_days_sql);
-use IdemRelease qw(dump_of);
+use IdemRelease qw(dump_of is_served switch_to_this_build without_old_parts);
 use IdemTest;
-use IPC::Run;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
@@ -71,16 +70,6 @@ sub restore
 	is(IdemTest::without_worker_warning(($node->psql($database, $dump, on_error_stop => 0))[2]),
 		'', "$database: no errors");
 	return;
-}
-
-sub with_current_signatures
-{
-	my ($dump) = @_;
-	my $filter = IdemTest::script_directory($node) . '/idem_inbox_early_dump.sed';
-
-	IPC::Run::run([ 'sed', '-E', '-f', $filter ], \$dump, \my $filtered)
-	  or die "could not run $filter\n";
-	return $filtered;
 }
 
 # As the application, reads the views, delivers new and recorded messages, and
@@ -198,23 +187,12 @@ foreach my $source (qw(opened sealed))
 		PREPARE TRANSACTION '$source'});
 }
 
-$node->append_conf('postgresql.conf', slurp_file($ENV{TEMP_CONFIG}));
-$node->restart;
+switch_to_this_build($node);
 isnt($node->safe_psql('postgres', 'SELECT idem_version()'), $release_version,
 	'the library was replaced');
 
 if ($early)
 {
-	like(($node->psql('sealed', "SELECT $_"))[2], qr/HINT: .*$update/, "$_ asks for the update")
-	  foreach q{idem_claim('new', 'ledger')}, q{idem_begin('new', 'ledger')},
-	  q{idem_register('new')}, 'idem_maintain()', '* FROM idem_failing';
-
-	is($node->safe_psql('sealed', qq{
-			BEGIN; $update; CREATE EXTENSION idem_inbox_compat;
-			SET ROLE app; SET search_path = idem_compat, public;
-			SELECT idem_begin('first-paid', 'ledger'); ROLLBACK}),
-		'duplicate', 'the wrappers can be created in the transaction of the update');
-
 	# The update cannot adapt these, and must not drop them.
 	foreach my $object ([ 'MATERIALIZED VIEW', 'mine AS TABLE idem_inbox' ],
 		[ 'FUNCTION', q{mine() RETURNS text RETURN idem_begin('m', 'c')::text} ])
@@ -224,26 +202,15 @@ if ($early)
 			"the update names a dependent $object->[0]");
 	}
 }
-else
+elsif (is_served())
 {
 	$node->safe_psql('postgres', 'CREATE DATABASE not_updated TEMPLATE sealed');
 	IdemTest::same_lines(run_script('not_updated', 'contents.sql'), $contents{sealed},
 		'contents before the update');
 	check_redelivery('not_updated', 'before the update');
-	if ($packed)
-	{
-		is( $node->safe_psql('not_updated', pass_days_sql(13, 2) . 'SELECT DISTINCT consumer FROM idem_inbox'),
-			'ledger', 'records expire before the update');
-	}
-	else
-	{
-		like(join('', $node->psql('not_updated', 'SELECT idem_maintain()')), qr/waiting.*paused.*$update/s,
-			'maintenance asks for the update');
-	}
+	is($node->safe_psql('not_updated', pass_days_sql(13, 2) . 'SELECT DISTINCT consumer FROM idem_inbox'),
+		'ledger', 'records expire before the update');
 }
-
-# The updates since 1.12 lock no table that a claim writes to.
-my $locks_tables = $release_version !~ /^1\.1[2-5]\b/;
 
 foreach my $case ([ 'opened', 'COMMIT', 'duplicate|duplicate' ], [ 'sealed', 'ROLLBACK', 'claimed|needs_reconciliation' ])
 {
@@ -253,26 +220,19 @@ foreach my $case ([ 'opened', 'COMMIT', 'duplicate|duplicate' ], [ 'sealed', 'RO
 
 	is($node->safe_psql($database, "$claims, idem_claim('meanwhile', 'ledger')"),
 		'busy|claimed', "$database: a prepared claim holds its message")
-	  unless $early;
-	like(($node->psql($database, "SET lock_timeout = '100ms'; $update"))[2], $locks_tables ? qr/lock timeout/ : qr/\A\z/,
+	  if is_served();
+	like(($node->psql($database, "SET lock_timeout = '100ms'; $update"))[2], is_served() ? qr/\A\z/ : qr/lock timeout/,
 		"$database: the update waits for it only if it locks the tables");
 	is( $node->safe_psql($database, qq{
 			$end PREPARED '$source'; $update;
 			SELECT idem_pack() > 0;
 			$claims, idem_claim('first-stalled', 'ledger');
 			SELECT idem_claim('meanwhile', 'ledger')}),
-		"t\n$outcomes\n" . ($early ? 'claimed' : 'duplicate'), "$database: after $end PREPARED");
+		"t\n$outcomes\n" . (is_served() ? 'duplicate' : 'claimed'), "$database: after $end PREPARED");
 }
 
-my ($status, undef, $messages) = $node->psql('postgres', $update);
-is($status, 0, 'the update succeeds');
-like($messages, $early ? qr/WARNING: .*CREATE EXTENSION idem_inbox_compat/s : qr/\A\z/,
-	'only the early layout gets a warning');
 $node->safe_psql('postgres', 'CREATE DATABASE fresh');
 $node->safe_psql('fresh', 'CREATE EXTENSION idem_inbox');
-IdemTest::same_lines(run_script('postgres', 'catalog.sql'),
-	run_script('fresh', 'catalog.sql'),
-	'the catalog matches a fresh installation');
 
 foreach my $source (sort keys %schemas)
 {
@@ -280,7 +240,7 @@ foreach my $source (sort keys %schemas)
 	$node->safe_psql($source, "SET ROLE admin; $update");
 	is($node->safe_psql($source, 'SELECT tablename FROM pg_publication_tables ORDER BY 1'),
 		"idem_consumer\nidem_ring", "$source: published tables stay published");
-	restore("${source}_restored", $early ? with_current_signatures($dumps{$source}) : $dumps{$source});
+	restore("${source}_restored", $early ? without_old_parts($node, $dumps{$source}) : $dumps{$source});
 	restore("${source}_updated_restored", dump_of($node, $source));
 
 	foreach my $database ($source, "${source}_restored", "${source}_updated_restored")

@@ -1,12 +1,14 @@
 # The library of the release in $RELEASE_DIR fills an inbox, which is never updated.  It then moves to the
-# portable edition without any library, and must equal what this build's library moves.  Run by test/upgrade/data.
+# portable edition without any library, and must equal what this build's library moves after an update.
+# Run by test/upgrade/run.
 
 use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../support";
-use IdemTwoReaders qw(create_inbox fill_at_random block_formats check_same_move);
+use lib "$FindBin::RealBin/../support", $FindBin::RealBin;
+use IdemRelease qw(switch_to_this_build);
+use IdemTwoReaders qw(create_inbox fill_at_random block_formats copy_without_library move moved_contents);
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -28,12 +30,20 @@ foreach my $database (@databases)
 my $version = $node->safe_psql('utf8', 'SELECT idem_version()');
 like(block_formats($node, 'utf8'), $version =~ /^1\.2\b/ ? qr/^\{1\}/ : qr/2/, "version $version has packed records in its format");
 
-$node->append_conf('postgresql.conf', slurp_file($ENV{TEMP_CONFIG}));
-$node->restart;
+switch_to_this_build($node);
 foreach my $database (@databases)
 {
-	check_same_move($node, $database, $database);
-	IdemTest::same_lines($node->safe_psql('without_library', $records), $released{$database}, "$database: it has the records that the release showed");
+	my $lost = copy_without_library($node, $database, "${database}_lost");
+
+	$node->safe_psql($database, 'ALTER EXTENSION idem_inbox UPDATE');
+	foreach my $way ([ $lost, 'without-library' ], [ $database, 'to-portable' ])
+	{
+		my ($succeeded, $messages) = move($node, @$way);
+
+		ok($succeeded, "$database: the move $way->[1] works") or diag $messages;
+	}
+	IdemTest::same_lines((map { moved_contents($node, $_) } $lost, $database), "$database: both give the same inbox");
+	IdemTest::same_lines($node->safe_psql($lost, $records), $released{$database}, "$database: it has the records that the release showed");
 }
 
 $node->stop;
