@@ -1,10 +1,10 @@
 /* idem_inbox--1.0--1.1.sql */
 
 -- complain if script is sourced in psql, rather than via ALTER EXTENSION
-\echo Use "ALTER EXTENSION idem_inbox UPDATE TO '1.1'" to load this file. \quit
+\echo Use "ALTER EXTENSION idem_inbox UPDATE" to load this file. \quit
 
--- make joins the files in update/1.1 into this script.  A new installation
--- runs idem_inbox--1.0.sql and then this.
+-- This is only a step towards version 1.16, whose script adds the shared functions and views,
+-- the functions' comments and the missing grants.
 
 --
 -- A user's function with one of the new names could capture calls, because
@@ -60,10 +60,10 @@ END
 $$;
 
 --
--- Lock all tables and views before changing any.  Claims take their locks in
--- no fixed order, so locking one at a time could deadlock, and the claim might
--- be the victim.  Instead, wait (subject to lock_timeout) only while holding
--- nothing.  If another relation is then busy, release all and wait for that.
+-- Lock all tables and views before changing any.  Other sessions take their locks in
+-- no fixed order, so locking one at a time could deadlock.  Instead, wait (subject to
+-- lock_timeout) only while holding nothing.  If another relation is then busy,
+-- release all and wait for that.
 --
 DO $$
 DECLARE
@@ -119,6 +119,11 @@ BEGIN
 			set_config('search_path', script_path, true);
 END
 $$;
+
+-- The update from this version runs code of the database; see src/legacy/old_updates.c.
+CREATE PROCEDURE idem_check_update() AS 'MODULE_PATHNAME' LANGUAGE C;
+CALL idem_check_update();
+DROP PROCEDURE idem_check_update();
 
 --
 -- Two releases call themselves 1.0.  The files 1*_early_*.sql convert the
@@ -856,7 +861,7 @@ BEGIN
 
 	RAISE WARNING 'some calls of the early 1.0 release of idem_inbox have changed' USING
 		DETAIL = 'idem_begin() now returns (outcome, attempt), idem_complete() returns a boolean instead of a count, attempt numbers continue after idem_abandon(), and idem_inbox.lease defaults to 5min instead of 0.',
-		HINT = 'To run existing programs unchanged, run CREATE EXTENSION idem_inbox_compat, put idem_compat first in the search_path of their roles, and set idem_inbox.lease.';
+		HINT = 'Adapt the programs that make these calls before you start them again.';
 END
 $early$;
 
@@ -875,25 +880,13 @@ CREATE OR REPLACE FUNCTION idem_complete(
 	result jsonb DEFAULT NULL, attempt int4 DEFAULT NULL
 ) RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
-COMMENT ON FUNCTION idem_complete(anycompatible, text, jsonb, int4) IS
-'completes the open claims of this transaction or, given a message id and a consumer, that claim or two-phase record; false if nothing was left to complete. result: stored for duplicates, see idem_result(). attempt: the fencing token; NULL: not checked. Errors: P0002 without a record, 55000 for the wrong attempt, 54000 for one result with more than 1000 claims, otherwise as idem_claim()';
-
-COMMENT ON FUNCTION idem_finish(jsonb) IS
-'completes the one-transaction claims of this transaction, stores the result with those that have none, and returns the number of claims. Errors: 54000 for a result with more than 1000 claims, 42501 for a result with a claim of another role''s consumer';
-
-COMMENT ON FUNCTION idem_seen(anycompatible, text) IS
-'whether a completed record of the message is committed; a cheap filter before idem_claim(), never a replacement for it. Waits up to 1 s for that commit to become durable, and returns false if it does not. Writes no rows; works on a hot standby';
 
 CREATE FUNCTION idem_release(message_id anycompatible, consumer text) RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
-COMMENT ON FUNCTION idem_release(anycompatible, text) IS
-'withdraws a one-transaction claim of this transaction, so that the message is processed when redelivered, and counts a failure in idem_failing; false if there is no such claim. Roll back the message''s work to a savepoint first. Errors: as idem_claim()';
 
 CREATE FUNCTION idem_fingerprint(payload json) RETURNS bytea
 	AS 'MODULE_PATHNAME', 'idem_fingerprint_json'
 	LANGUAGE C IMMUTABLE STRICT PARALLEL SAFE;
-COMMENT ON FUNCTION idem_fingerprint(json) IS
-'the fingerprint of the payload converted to jsonb';
 
 REVOKE ALL ON FUNCTION idem_release(anycompatible, text), idem_fingerprint(json)
 FROM PUBLIC;
@@ -932,16 +925,12 @@ CREATE FUNCTION idem_claim_position(
 	after int8 DEFAULT NULL, max_wait interval DEFAULT NULL
 ) RETURNS idem_outcome
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
-COMMENT ON FUNCTION idem_claim_position(text, int8, text, int8, interval) IS
-'claims a position of an ordered stream in the transaction that does the work: claimed above the stored position, otherwise duplicate. after: the position that the caller saw before this one; out_of_order unless the stream has reached it. max_wait and errors: as idem_claim()';
 
 CREATE FUNCTION idem_claim_position_strict(
 	stream text, stream_position int8, consumer text,
 	after int8 DEFAULT NULL, max_wait interval DEFAULT NULL
 ) RETURNS idem_outcome
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
-COMMENT ON FUNCTION idem_claim_position_strict(text, int8, text, int8, interval) IS
-'idem_claim_position() for pipelines: returns claimed or raises an error. Errors: ID001 duplicate (acknowledge), ID002 busy, ID006 out of order (retry later), 55000 instead of ID001 if this transaction has moved the stream (redeliver)';
 
 CREATE FUNCTION idem_claim_positions(
 	stream text, stream_positions int8[], consumer text,
@@ -949,34 +938,24 @@ CREATE FUNCTION idem_claim_positions(
 	OUT stream_position int8, OUT outcome idem_outcome
 ) RETURNS SETOF record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
-COMMENT ON FUNCTION idem_claim_positions(text, int8[], text, int8, interval) IS
-'claims strictly ascending positions of one stream with a single write, and returns the outcome of each. after: the position before the first. Errors: 22023 if they do not ascend, 2202E for a multidimensional array, otherwise as idem_claim_position()';
 
 CREATE FUNCTION idem_dead_position(
 	stream text, stream_position int8, consumer text,
 	reason text, payload jsonb DEFAULT NULL, after int8 DEFAULT NULL
 ) RETURNS idem_outcome
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
-COMMENT ON FUNCTION idem_dead_position(text, int8, text, text, jsonb, int8) IS
-'dead-letters a position that always fails. claimed: the stream moves past it, and idem_attention lists it as stream@position; duplicate, out_of_order: nothing changes. Errors: 22004 without a reason, otherwise as idem_claim_position()';
 
 CREATE FUNCTION idem_position(stream text, consumer text) RETURNS int8
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
-COMMENT ON FUNCTION idem_position(text, text) IS
-'the last claimed position of a stream, or NULL; resume reading after it. Works on a hot standby';
 
 CREATE FUNCTION idem_rewind(stream text, stream_position int8, consumer text)
 	RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
-COMMENT ON FUNCTION idem_rewind(text, int8, text) IS
-'for the administrator: lets this position and all later ones be claimed again; 0 removes the stream. False if the stream has not reached the position. Recorded in idem_resolution';
 
 -- idem_stats_rows() cannot gain a column without breaking its callers.
 CREATE FUNCTION idem_stream_stats_rows(OUT consumer_id int4, OUT out_of_order int8)
 	RETURNS SETOF record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL SAFE;
-COMMENT ON FUNCTION idem_stream_stats_rows() IS
-'the counters behind the view idem_stream_stats';
 
 CREATE VIEW idem_stream_stats AS
 	SELECT c.name AS consumer, s.out_of_order
@@ -999,67 +978,6 @@ GRANT SELECT ON idem_streams, idem_stream_stats TO pg_monitor;
 GRANT EXECUTE ON FUNCTION idem_stream_stats_rows() TO pg_monitor;
 
 --
--- idem_attention suggests 'dismiss' for a dead-lettered stream position, which
--- cannot be forgotten.
---
-CREATE OR REPLACE VIEW idem_attention AS
-	WITH home AS (
-		SELECT e.extnamespace::pg_catalog.regnamespace AS schema
-		FROM pg_catalog.pg_extension e
-		WHERE e.extname OPERATOR(pg_catalog.=) 'idem_inbox'
-	)
-	SELECT CASE
-			   WHEN r.lease_until OPERATOR(pg_catalog.>) pg_catalog.clock_timestamp()
-			   THEN 'in progress for long'
-			   ELSE 'lease ran out'
-		   END AS reason,
-		   r.message_id::idem_id AS message_id,
-		   c.name AS consumer,
-		   r.received_at AS since,
-		   pg_catalog.clock_timestamp() OPERATOR(pg_catalog.-) r.received_at AS age,
-		   r.attempt,
-		   NULL::int8 AS deliveries,
-		   r.detail OPERATOR(pg_catalog.->>) 'role' AS role,
-		   r.detail OPERATOR(pg_catalog.->>) 'application_name' AS application_name,
-		   r.detail OPERATOR(pg_catalog.->>) 'client_addr' AS client_addr,
-		   pg_catalog.format('SELECT %s.idem_resolve(%L, %L, ''complete''); -- or ''abandon'', if it certainly did not happen',
-							 home.schema, r.message_id, c.name) AS resolve,
-		   NULL::text AS error,
-		   NULL::jsonb AS payload
-	FROM (SELECT * FROM idem_generation_1 WHERE completed_at IS NULL
-		  UNION ALL
-		  SELECT * FROM idem_generation_2 WHERE completed_at IS NULL
-		  UNION ALL
-		  SELECT * FROM idem_generation_3 WHERE completed_at IS NULL) r
-		 CROSS JOIN home
-		 JOIN idem_consumer c ON c.consumer_id OPERATOR(pg_catalog.=) r.consumer_id
-	WHERE r.lease_until IS NULL
-	   OR r.lease_until OPERATOR(pg_catalog.<=) pg_catalog.clock_timestamp()
-	   OR r.received_at OPERATOR(pg_catalog.+) idem_attention_after() OPERATOR(pg_catalog.<=) pg_catalog.clock_timestamp()
-	UNION ALL
-	SELECT CASE WHEN q.given_up THEN 'given up' ELSE 'mismatch' END,
-		   q.message_id, c.name, q.first_at,
-		   pg_catalog.clock_timestamp() OPERATOR(pg_catalog.-) q.first_at,
-		   NULL, q.deliveries,
-		   q.delivered_to OPERATOR(pg_catalog.->>) 'role',
-		   q.delivered_to OPERATOR(pg_catalog.->>) 'application_name',
-		   q.delivered_to OPERATOR(pg_catalog.->>) 'client_addr',
-		   pg_catalog.format(CASE
-								 WHEN q.delivered_to OPERATOR(pg_catalog.?) 'stream' THEN 'SELECT %s.idem_resolve(%L, %L, ''dismiss''); -- to process it, publish it again first'
-								 WHEN q.given_up THEN 'SELECT %s.idem_resolve(%L, %L, ''forget''); -- to process it when it is sent again; or ''dismiss'', to leave it at that'
-								 ELSE 'SELECT %s.idem_resolve(%L, %L, ''dismiss''); -- or ''forget'', to process the new content'
-							 END,
-							 home.schema, q.message_id, c.name),
-		   q.delivered_to OPERATOR(pg_catalog.->>) 'reason',
-		   CASE WHEN pg_catalog.has_table_privilege(q.tableoid, 'SELECT')
-				THEN q.delivered_to OPERATOR(pg_catalog.->) 'payload' END
-	FROM (SELECT tableoid, *, fingerprint OPERATOR(pg_catalog.=) '' AS given_up
-		  FROM idem_quarantine) q
-		 CROSS JOIN home
-		 JOIN idem_consumer c ON c.consumer_id OPERATOR(pg_catalog.=) q.consumer_id
-	WHERE q.dismissed_at IS NULL;
-
---
 -- What an inbox needs to know after a restore or a replication cutover
 --
 ALTER TABLE idem_ring
@@ -1067,20 +985,10 @@ ALTER TABLE idem_ring
 	ADD COLUMN paused text,
 	ADD COLUMN reader_round int4,
 	ADD COLUMN readers int8[];
-COMMENT ON COLUMN idem_ring.retention IS
-'the retention at the last maintenance step; only an explicit idem_inbox.retention shortens it';
-COMMENT ON COLUMN idem_ring.paused IS
-'what the last maintenance step found wrong with a load; see idem_load_problem()';
-COMMENT ON COLUMN idem_ring.reader_round IS
-'how many times readers has been filled since snapshot_horizon was stored';
-COMMENT ON COLUMN idem_ring.readers IS
-'the transactions whose snapshots keep the sealed generation from being emptied';
 
 -- A restore applies the default only if the dump is older than 1.1.
 ALTER TABLE idem_consumer
 	ADD COLUMN tracked_since timestamptz NOT NULL DEFAULT pg_catalog.now();
-COMMENT ON COLUMN idem_consumer.tracked_since IS
-'when version 1.1 or later first stored this row; tells a restore to expect idem_manifest';
 
 -- No key, so that no load into this table is ever rejected.
 CREATE TABLE idem_manifest (
@@ -1097,14 +1005,6 @@ CREATE TABLE idem_manifest (
 	adopted		bool
 ) USING heap;
 ALTER TABLE idem_manifest REPLICA IDENTITY FULL;
-COMMENT ON TABLE idem_manifest IS
-'what a copy of this inbox must contain, and what recent loads brought; written by the extension';
-COMMENT ON COLUMN idem_manifest.stamp IS
-'tells rows written in this database from rows that were loaded';
-COMMENT ON COLUMN idem_manifest.hops IS
-'for a row about a load: how many times it has been dumped since';
-COMMENT ON COLUMN idem_manifest.adopted IS
-'for a row about a load: whether maintenance has found the load complete';
 
 -- A dump adds the retention setting and, as of its snapshot, the consumers, the
 -- ids that only records still have, and each table's row count.  The counts
@@ -1162,8 +1062,6 @@ CREATE INDEX idem_manifest_load ON idem_manifest
 
 CREATE FUNCTION idem_note_load() RETURNS trigger
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
-COMMENT ON FUNCTION idem_note_load() IS
-'trigger: makes open sessions notice loaded rows, and notes the load in idem_manifest';
 
 -- Claims do not fire these triggers.
 DO $$
@@ -1203,145 +1101,12 @@ INSERT INTO idem_manifest (stamp, kind, relation, consumer_id)
 
 CREATE FUNCTION idem_load_problem(OUT problem text, OUT hint text) RETURNS record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
-COMMENT ON FUNCTION idem_load_problem() IS
-'what is missing or in conflict after a restore, for which calls are refused with 55000; NULL if nothing is';
 
 CREATE FUNCTION idem_accept_load() RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
-COMMENT ON FUNCTION idem_accept_load() IS
-'continues with a partly loaded inbox as it is: messages whose records are missing can be claimed again, and records belong to the consumer that has their id here. False if there was no problem. Errors: 42501 for roles other than the extension''s owner, 25006 when read-only';
 
 REVOKE ALL ON FUNCTION idem_note_load(), idem_load_problem(), idem_accept_load() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_load_problem() TO pg_monitor;
-
---
--- idem_generation shows the retention and why maintenance is paused, and names
--- only transactions that count.  It calls no new function, so that roles which
--- could read it before need no new grant.
---
-CREATE OR REPLACE VIEW idem_generation AS
-	WITH ring AS (
-		SELECT COALESCE(pg_catalog.max(r.current), 1) AS current,
-			   COALESCE(pg_catalog.bool_or(r.next_open), false) AS next_open,
-			   COALESCE(pg_catalog.bool_or(r.previous_sealed), false) AS previous_sealed,
-			   COALESCE(pg_catalog.bool_or(r.look_in_kept), false) AS look_in_kept,
-			   pg_catalog.max(r.current_age) AS current_age,
-			   pg_catalog.max(r.previous_age) AS previous_age,
-			   pg_catalog.max(r.opened_at) AS opened_at,
-			   pg_catalog.max(r.sealed_at) AS sealed_at,
-			   pg_catalog.max(r.counted_at) AS counted_at,
-			   pg_catalog.max(r.retention) AS retention,
-			   pg_catalog.max(r.paused) AS paused
-		FROM idem_ring r
-	), retention AS (
-		-- The rule of ring/retention.c.
-		SELECT c.retention, c.source
-		FROM ring, pg_catalog.pg_settings s, LATERAL (VALUES
-			(pg_catalog.make_interval(secs => s.setting::pg_catalog.int4), s.source, false),
-			(GREATEST(ring.retention, (SELECT pg_catalog.max(f.retention) FROM idem_manifest f
-									   WHERE f.relation OPERATOR(pg_catalog.=) 'idem_ring')), 'stored', true)
-		) c(retention, source, is_stored)
-		WHERE s.name OPERATOR(pg_catalog.=) 'idem_inbox.retention'
-		  AND (NOT c.is_stored OR s.source OPERATOR(pg_catalog.=) 'default')
-		ORDER BY c.retention DESC NULLS LAST, c.is_stored
-		LIMIT 1
-	), subscription AS (
-		SELECT s.subname
-		FROM pg_catalog.pg_extension e
-			 JOIN pg_catalog.pg_subscription_rel r ON r.srrelid OPERATOR(pg_catalog.=) ANY (e.extconfig)
-			 JOIN pg_catalog.pg_subscription s ON s.oid OPERATOR(pg_catalog.=) r.srsubid
-		WHERE e.extname OPERATOR(pg_catalog.=) 'idem_inbox'
-		ORDER BY s.subname
-		LIMIT 1
-	), pause AS (
-		SELECT COALESCE((SELECT pg_catalog.format('the tables belong to subscription %I', s.subname)
-						 FROM subscription s), ring.paused) COLLATE pg_catalog."default" AS reason
-		FROM ring
-	), member AS (
-		SELECT g.generation, g.name,
-			   CASE (g.generation OPERATOR(pg_catalog.-) ring.current OPERATOR(pg_catalog.+) 3) OPERATOR(pg_catalog.%) 3
-				   WHEN 0 THEN 'current'
-				   WHEN 1 THEN CASE WHEN ring.next_open THEN 'next' ELSE 'spare' END
-				   ELSE CASE WHEN ring.previous_sealed THEN 'previous' ELSE 'spare' END
-			   END AS role,
-			   ring.opened_at, ring.sealed_at, ring.current_age, ring.previous_age,
-			   ring.counted_at
-		FROM ring, (VALUES (1, 'idem_generation_1'::pg_catalog.regclass),
-						   (2, 'idem_generation_2'::pg_catalog.regclass),
-						   (3, 'idem_generation_3'::pg_catalog.regclass)) g(generation, name)
-		UNION ALL
-		SELECT NULL, 'idem_kept'::pg_catalog.regclass, 'kept',
-			   NULL, NULL, NULL, NULL, NULL
-		FROM ring
-		WHERE ring.look_in_kept
-	), holder AS (
-		SELECT pg_catalog.format('transaction of pid %s, open for %s', a.pid,
-								 pg_catalog.date_trunc('second', pg_catalog.clock_timestamp() OPERATOR(pg_catalog.-) a.xact_start)) AS name,
-			   pg_catalog.age(COALESCE(a.backend_xid, a.backend_xmin)) AS age,
-			   a.backend_xid IS NULL AS only_snapshot,
-			   a.xact_start AS since
-		FROM pg_catalog.pg_stat_activity a
-		WHERE a.pid OPERATOR(pg_catalog.<>) pg_catalog.pg_backend_pid()
-		  AND (a.backend_xid IS NOT NULL OR a.backend_xmin IS NOT NULL)
-		  -- A standby's feedback belongs to no database.
-		  AND (a.datname OPERATOR(pg_catalog.=) pg_catalog.current_database() OR a.datid IS NULL)
-		UNION ALL
-		SELECT pg_catalog.format('prepared transaction %L, open for %s', p.gid,
-								 pg_catalog.date_trunc('second', pg_catalog.clock_timestamp() OPERATOR(pg_catalog.-) p.prepared)),
-			   pg_catalog.age(p.transaction), false, p.prepared
-		FROM pg_catalog.pg_prepared_xacts p
-		WHERE p.database OPERATOR(pg_catalog.=) pg_catalog.current_database()
-	)
-	SELECT m.name AS relation,
-		   m.role,
-		   CASE m.role WHEN 'current' THEN m.opened_at END AS opened_at,
-		   CASE m.role WHEN 'previous' THEN m.sealed_at END AS sealed_at,
-		   CASE m.role WHEN 'current' THEN m.current_age
-					   WHEN 'previous' THEN m.previous_age END AS age,
-		   pg_catalog.pg_stat_get_live_tuples(m.name) AS rows_estimate,
-		   pg_catalog.pg_total_relation_size(m.name) AS bytes,
-		   n.step AS next_step,
-		   CASE
-			   WHEN n.step IS NOT NULL AND pause.reason IS NOT NULL THEN
-				   pg_catalog.format('paused: %s', pause.reason)
-			   WHEN n.due_in OPERATOR(pg_catalog.>) '0'::pg_catalog.interval THEN
-				   pg_catalog.format('age: due in %s', pg_catalog.date_trunc('second', n.due_in))
-			   WHEN n.older_than IS NOT NULL THEN
-				   COALESCE((SELECT h.name FROM holder h
-							 WHERE n.snapshots OR NOT h.only_snapshot
-							 ORDER BY h.age DESC, h.since LIMIT 1),
-							pg_catalog.format('transactions older than %s', n.older_than))
-			   WHEN n.step IS NOT NULL THEN
-				   COALESCE((SELECT pg_catalog.format('lock held by pid %s', pg_catalog.min(l.pid))
-							 FROM pg_catalog.pg_locks l
-							 WHERE n.step OPERATOR(pg_catalog.=) 'empty'
-							   AND l.granted
-							   AND l.locktype OPERATOR(pg_catalog.=) 'relation'
-							   AND l.relation OPERATOR(pg_catalog.=) m.name::pg_catalog.oid
-							   AND l.database OPERATOR(pg_catalog.=) (SELECT d.oid FROM pg_catalog.pg_database d WHERE d.datname OPERATOR(pg_catalog.=) pg_catalog.current_database())
-							   AND l.pid OPERATOR(pg_catalog.<>) pg_catalog.pg_backend_pid()
-							 HAVING pg_catalog.count(*) OPERATOR(pg_catalog.>) 0),
-							'the next maintenance run')
-		   END AS waits_for,
-		   CASE m.role WHEN 'current' THEN m.counted_at END AS maintained_at,
-		   m.name AS "table",
-		   (SELECT pg_catalog.justify_hours(r.retention) FROM retention r) AS retention,
-		   (SELECT r.source FROM retention r) AS retention_source,
-		   pause.reason AS paused,
-		   (SELECT s.subname FROM subscription s) AS subscription
-	FROM member m
-		 CROSS JOIN pause
-		 LEFT JOIN idem_next_step() n ON n.generation OPERATOR(pg_catalog.=) m.generation;
-COMMENT ON COLUMN idem_generation."table" IS
-'the same as relation, under its name in the first release';
-COMMENT ON COLUMN idem_generation.retention IS
-'the retention that maintenance applies with this session''s settings';
-COMMENT ON COLUMN idem_generation.retention_source IS
-'the source of idem_inbox.retention as in pg_settings, or stored if it is not set and a longer retention is stored with the data';
-COMMENT ON COLUMN idem_generation.paused IS
-'why maintenance stands still until an operator acts; normally NULL';
-COMMENT ON COLUMN idem_generation.subscription IS
-'the subscription that writes the extension''s tables, if any';
 
 --
 -- The checks of idem_health() that read the inbox's state.  A check returns one
@@ -1418,8 +1183,6 @@ BEGIN
 	RETURN NEXT;
 END
 $$;
-COMMENT ON FUNCTION idem_health_maintenance() IS
-'for idem_health(): whether maintenance runs and makes progress';
 
 CREATE FUNCTION idem_health_retention()
 	RETURNS TABLE (status text, detail text, hint text)
@@ -1445,8 +1208,6 @@ BEGIN
 	RETURN NEXT;
 END
 $$;
-COMMENT ON FUNCTION idem_health_retention() IS
-'for idem_health(): the retention in force and its source';
 
 CREATE FUNCTION idem_health_ring()
 	RETURNS TABLE (status text, detail text, hint text)
@@ -1462,8 +1223,6 @@ BEGIN
 	USING format('SELECT %s.idem_accept_load(); -- only if the load cannot be repeated: messages may be processed twice', home);
 END
 $$;
-COMMENT ON FUNCTION idem_health_ring() IS
-'for idem_health(): tables that are missing or in conflict after a load';
 
 CREATE FUNCTION idem_health_version()
 	RETURNS TABLE (status text, detail text, hint text)
@@ -1493,8 +1252,6 @@ BEGIN
 	RETURN NEXT;
 END
 $$;
-COMMENT ON FUNCTION idem_health_version() IS
-'for idem_health(): whether the SQL objects match the library';
 
 --
 -- The checks of idem_health() that read only the system catalogs.  extconfig
@@ -1505,8 +1262,6 @@ CREATE FUNCTION idem_index_rows(
 	OUT redefined bool
 ) RETURNS SETOF record
 	AS 'MODULE_PATHNAME' LANGUAGE C STABLE PARALLEL SAFE ROWS 20;
-COMMENT ON FUNCTION idem_index_rows() IS
-'for idem_health(): the indexes that should exist, and the statements that create them';
 
 CREATE FUNCTION idem_health_indexes()
 	RETURNS TABLE (status text, detail text, hint text)
@@ -1548,8 +1303,6 @@ BEGIN
 						  WHERE p.datname = current_database() AND p.relid = i.indrelid);
 END
 $$;
-COMMENT ON FUNCTION idem_health_indexes() IS
-'for idem_health(): missing, invalid and redefined indexes';
 
 CREATE FUNCTION idem_health_triggers()
 	RETURNS TABLE (status text, detail text, hint text)
@@ -1577,8 +1330,6 @@ AS $$
 						 END::"char") installed(mode)
 	WHERE e.extname = 'idem_inbox' AND t.tgenabled <> installed.mode AND t.tgenabled <> 'A'
 $$;
-COMMENT ON FUNCTION idem_health_triggers() IS
-'for idem_health(): triggers that are disabled, or that pg_restore --disable-triggers has reset';
 
 CREATE FUNCTION idem_health_publications()
 	RETURNS TABLE (status text, detail text, hint text)
@@ -1624,8 +1375,6 @@ AS $$
 				  CASE WHEN has_key THEN 'DEFAULT' ELSE 'FULL' END)
 	FROM member WHERE published AND (relreplident = 'n' OR (relreplident = 'd' AND NOT has_key))
 $$;
-COMMENT ON FUNCTION idem_health_publications() IS
-'for idem_health(): publications that contain only part of the inbox, or a table without a replica identity';
 
 CREATE FUNCTION idem_health_privileges()
 	RETURNS TABLE (status text, detail text, hint text)
@@ -1657,8 +1406,6 @@ AS $$
 	FROM pg_auth_members m JOIN pg_roles r ON r.oid = m.member
 	WHERE m.roleid = 'pg_write_all_data'::regrole AND NOT r.rolsuper
 $$;
-COMMENT ON FUNCTION idem_health_privileges() IS
-'for idem_health(): roles that may write the tables directly';
 
 -- idem_id is a domain, so its operators are candidates for every string.  They
 -- compete with the operator that an implicit cast would otherwise select.
@@ -1705,8 +1452,6 @@ AS $$
 	WHERE e.extname = 'idem_inbox' AND n.nspname IN (SELECT schema FROM searched)
 	GROUP BY n.nspname
 $$;
-COMMENT ON FUNCTION idem_health_casts() IS
-'for idem_health(): implicit casts that conflict with the operators on idem_id';
 
 CREATE FUNCTION idem_health_persistence()
 	RETURNS TABLE (status text, detail text, hint text)
@@ -1719,8 +1464,6 @@ AS $$
 	FROM pg_extension e JOIN pg_class c ON c.oid = ANY (e.extconfig)
 	WHERE e.extname = 'idem_inbox' AND c.relpersistence <> 'p'
 $$;
-COMMENT ON FUNCTION idem_health_persistence() IS
-'for idem_health(): unlogged tables and sequences';
 
 --
 -- idem_health() returns one row per check, even if the inbox is locked or too
@@ -1775,8 +1518,6 @@ BEGIN
 	END LOOP;
 END
 $$;
-COMMENT ON FUNCTION idem_health() IS
-'checks whether the inbox is sound, without scanning the records: one row per check, with status ok, warning or error; hint: SQL for a superuser to review and run, NULL if ok. For members of pg_monitor, also on a hot standby';
 
 REVOKE ALL ON FUNCTION
 	idem_health(), idem_health_maintenance(), idem_health_retention(),
@@ -1886,45 +1627,3 @@ END
 $$;
 
 DROP PROCEDURE idem_execute_outside_extension(text);
-
---
--- Warn about what the extension cannot decide for the user.
---
-DO $$
-DECLARE
-	script_path pg_catalog.text := pg_catalog.current_setting('search_path');
-	home pg_catalog.regnamespace;
-	finding record;
-BEGIN
-	SET LOCAL search_path = pg_catalog, pg_temp;
-	SELECT extnamespace INTO home FROM pg_extension WHERE extname = 'idem_inbox';
-
-	SELECT string_agg(DISTINCT a.grantee::regrole::text, ', ') AS roles INTO finding
-	FROM pg_default_acl def, aclexplode(def.defaclacl) a
-	WHERE def.defaclrole = quote_ident(current_user)::regrole AND def.defaclobjtype = 'f'
-	  AND def.defaclnamespace IN (0, home::oid) AND a.grantee NOT IN (0, def.defaclrole);
-	IF finding.roles IS NOT NULL THEN
-		RAISE WARNING 'default privileges grant EXECUTE on functions of extension "idem_inbox" to %', finding.roles
-		USING DETAIL = 'These roles may be able to register consumers, claim messages and run maintenance.',
-			  HINT = 'Revoke EXECUTE on the idem_* functions from roles that do not consume messages.';
-	END IF;
-
-	-- pg_write_all_data applies to every table and needs no warning here.
-	FOR finding IN EXECUTE format($q$
-		SELECT * FROM %s.idem_health_privileges()
-		WHERE NOT starts_with(hint, 'REVOKE pg_write_all_data')$q$, home)
-	LOOP
-		RAISE WARNING 'a role has write access to the data of extension "idem_inbox"'
-		USING DETAIL = finding.detail,
-			  HINT = 'Consumers need no table privileges. Unless this is intended, run: ' || finding.hint;
-	END LOOP;
-
-	FOR finding IN EXECUTE format('SELECT * FROM %s.idem_health_casts()', home) LOOP
-		RAISE WARNING 'an implicit cast conflicts with the operators of extension "idem_inbox"'
-		USING DETAIL = finding.detail,
-			  HINT = 'Create the extension in a schema outside the search_path. For an inbox that is in use, idem_health() shows how to move only the operators.';
-	END LOOP;
-
-	PERFORM set_config('search_path', script_path, true);
-END
-$$;

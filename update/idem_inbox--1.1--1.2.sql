@@ -1,7 +1,8 @@
 -- complain if script is sourced in psql, rather than via ALTER EXTENSION
-\echo Use "ALTER EXTENSION idem_inbox UPDATE TO '1.2'" to load this file. \quit
+\echo Use "ALTER EXTENSION idem_inbox UPDATE" to load this file. \quit
 
--- make joins the files in update/1.2 into this script; see update/assemble.awk.
+-- This is only a step towards version 1.16, whose script adds the shared functions and views,
+-- the functions' comments and the missing grants.
 
 --
 -- A user's function with one of the new names could capture calls, because
@@ -37,10 +38,10 @@ END
 $$;
 
 --
--- Lock all tables and views before changing any.  Claims take their locks in
--- no fixed order, so locking one at a time could deadlock, and the claim might
--- be the victim.  Instead, wait (subject to lock_timeout) only while holding
--- nothing.  If another relation is then busy, release all and wait for that.
+-- Lock all tables and views before changing any.  Other sessions take their locks in
+-- no fixed order, so locking one at a time could deadlock.  Instead, wait (subject to
+-- lock_timeout) only while holding nothing.  If another relation is then busy,
+-- release all and wait for that.
 --
 DO $$
 DECLARE
@@ -97,6 +98,11 @@ BEGIN
 END
 $$;
 
+-- The update from this version runs code of the database; see src/legacy/old_updates.c.
+CREATE PROCEDURE idem_check_update() AS 'MODULE_PATHNAME' LANGUAGE C;
+CALL idem_check_update();
+DROP PROCEDURE idem_check_update();
+
 --
 -- Messages that a handler sends, stored until they are published
 --
@@ -112,8 +118,6 @@ CREATE TABLE idem_outbox (
 	body		bytea NOT NULL,
 	CONSTRAINT idem_outbox_pkey PRIMARY KEY (id)
 ) USING heap WITH (vacuum_truncate = off, toast.vacuum_truncate = off);
-COMMENT ON TABLE idem_outbox IS
-'messages stored by idem_send() and not yet deleted by idem_sent(), with the id of the claim that sent them; they never expire';
 SELECT pg_catalog.pg_extension_config_dump('idem_outbox', '');
 
 CREATE INDEX idem_outbox_claim ON idem_outbox (message_id, consumer_id, stored_at);
@@ -125,8 +129,6 @@ CREATE FUNCTION idem_send(
 	message_id anycompatible DEFAULT NULL::text, consumer text DEFAULT NULL
 ) RETURNS uuid
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
-COMMENT ON FUNCTION idem_send(text, bytea, jsonb, anycompatible, text) IS
-'stores an outgoing message under this transaction''s claim, stream position or completed attempt, and returns the id to publish it with after the commit. message_id, consumer: choose among several claims. Errors: 55000 without a claim, 21000 with several, 54000 for a body above 16 MB or headers above 1 MB';
 REVOKE ALL ON FUNCTION idem_send(text, bytea, jsonb, anycompatible, text) FROM PUBLIC;
 
 CREATE FUNCTION idem_unsent(message_id anycompatible, consumer text,
@@ -134,8 +136,6 @@ CREATE FUNCTION idem_unsent(message_id anycompatible, consumer text,
 	OUT message_id text, OUT stored_at timestamptz
 ) RETURNS SETOF record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE ROWS 1;
-COMMENT ON FUNCTION idem_unsent(anycompatible, text) IS
-'the unsent messages stored under a message''s claim, in order, once their commit is durable; publish them before acknowledging, also on a duplicate';
 REVOKE ALL ON FUNCTION idem_unsent(anycompatible, text) FROM PUBLIC;
 
 CREATE FUNCTION idem_unsent_next(
@@ -144,14 +144,10 @@ CREATE FUNCTION idem_unsent_next(
 	OUT message_id text, OUT stored_at timestamptz
 ) RETURNS SETOF record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE ROWS 100;
-COMMENT ON FUNCTION idem_unsent_next(text, int4, interval) IS
-'locks and returns a consumer''s oldest unsent messages, skipping those that another sweeper has locked and the later ones of the same claim; publish them and call idem_sent() before the commit';
 REVOKE ALL ON FUNCTION idem_unsent_next(text, int4, interval) FROM PUBLIC;
 
 CREATE FUNCTION idem_sent(ids uuid[]) RETURNS int4
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
-COMMENT ON FUNCTION idem_sent(uuid[]) IS
-'deletes messages that the broker has confirmed, and returns how many; unknown ids are ignored';
 REVOKE ALL ON FUNCTION idem_sent(uuid[]) FROM PUBLIC;
 
 --
@@ -195,12 +191,6 @@ CREATE TABLE idem_record (
 	CONSTRAINT idem_record_pkey PRIMARY KEY (consumer_id, message_id)
 ) USING heap WITH (autovacuum_vacuum_insert_threshold = -1,
 				   autovacuum_analyze_threshold = 2000000000, vacuum_truncate = off);
-COMMENT ON TABLE idem_record IS
-'recent and unfinished records; read the view idem_inbox';
-COMMENT ON COLUMN idem_record.completed_at IS
-'infinity if the attempt was abandoned or the record forgotten';
-COMMENT ON COLUMN idem_record.lease_until IS
-'for an imported record, when it was imported';
 SELECT pg_catalog.pg_extension_config_dump('idem_record', '');
 
 CREATE INDEX idem_record_unfinished ON idem_record
@@ -297,8 +287,6 @@ END
 $$;
 CREATE FUNCTION idem_records_handler() RETURNS fdw_handler
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE;
-COMMENT ON FUNCTION idem_records_handler() IS
-'the foreign-data wrapper behind the view idem_inbox';
 REVOKE ALL ON FUNCTION idem_records_handler() FROM PUBLIC;
 CREATE FOREIGN DATA WRAPPER idem_records HANDLER idem_records_handler;
 CREATE SERVER idem_records FOREIGN DATA WRAPPER idem_records;
@@ -330,15 +318,9 @@ CREATE OR REPLACE VIEW idem_inbox AS
 		   r.fingerprint,
 		   CASE WHEN r.completed_at IS NOT NULL THEN r.detail END AS result
 	FROM idem_all_records r;
-COMMENT ON VIEW idem_inbox IS
-'every record with its consumer''s name, and, as abandoned, the numbers of attempts that were given up; a condition on message_id avoids reading all of them';
 CREATE FUNCTION idem_pack() RETURNS int8
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
-COMMENT ON FUNCTION idem_pack() IS
-'packs every completed record now, except those that open transactions hold, and returns how many. Consumers need not stop. Error: 25006 when read-only';
 REVOKE ALL ON FUNCTION idem_pack() FROM PUBLIC;
-COMMENT ON FUNCTION idem_replace_ring() IS
-'trigger: a state that is inserted takes the place of the one that is there';
 COMMENT ON SEQUENCE idem_departures IS
 'unused; dumps of older versions set it';
 COMMENT ON TABLE idem_generation_1 IS
@@ -349,20 +331,6 @@ COMMENT ON TABLE idem_generation_3 IS
 'records of older versions, until maintenance has packed them';
 COMMENT ON TABLE idem_kept IS
 'records of older versions, until maintenance has packed them';
-COMMENT ON FUNCTION idem_text_handler(internal) IS
-'unused; dumps of older versions may grant it';
-COMMENT ON FUNCTION idem_filter_handler(internal) IS
-'unused; dumps of older versions may grant it';
-COMMENT ON FUNCTION idem_filter_rows() IS
-'the size of history''s filters in bytes, as generation 2, which is ready if there are any; the other generations are off';
-COMMENT ON FUNCTION idem_filter_denies(int4, text, anycompatible) IS
-'for generation 2, whether the filters say that history has no record of the message; false for 1 and 3, and without history. Error: 22023 for another generation';
-COMMENT ON FUNCTION idem_check() IS
-'reads all of history and reports missing or damaged rows, and records that a lookup would not find; no row means that all is well';
-COMMENT ON FUNCTION idem_maintain() IS
-'takes one maintenance step and says the last thing it did: vacuumed, merged, expired or packed; else waiting (something is due, but a transaction or a lock is in its way) or nothing. Does not wait; its locks last until the transaction ends. For servers that cannot preload the worker. Error: 25006 when read-only';
-COMMENT ON FUNCTION idem_next_step() IS
-'for the view idem_generation: the next step (pack, vacuum or expire), how long until it is due and, if it waits for snapshots, the transaction that they must see';
 COMMENT ON VIEW idem_stats IS
 'counters per consumer of this database, since the server''s start or idem_stats_reset(). Empty unless the library is in shared_preload_libraries. claimed: committed claims; rolled_back: claims that were not; duplicate to mismatch: answers given; waits, waited_ms: for other open transactions; completed, taken_over, abandoned: of two-phase records; expired: records that maintenance has deleted. A transaction counts when it ends, a prepared one when it is prepared. consumer NULL: all that found no place in idem_inbox.max_consumers, of all databases';
 
@@ -393,165 +361,15 @@ BEGIN
 	PERFORM set_config('search_path', script_path, true);
 END
 $$;
-
-COMMENT ON TABLE idem_manifest IS
-'the name, id and retention of each consumer, and the retention of the inbox; shows whether a load agrees with idem_consumer. Written by the extension';
-COMMENT ON COLUMN idem_manifest.kind IS
-'state, or removed for a consumer that is gone but has left rows; other kinds are ignored';
-COMMENT ON COLUMN idem_manifest.stamp IS
-'unused; dumps of version 1.1 have this column';
-COMMENT ON COLUMN idem_manifest.row_count IS
-'unused; dumps of version 1.1 have this column';
-COMMENT ON COLUMN idem_manifest.hops IS
-'unused; dumps of version 1.1 have this column';
-COMMENT ON COLUMN idem_manifest.adopted IS
-'unused; dumps of version 1.1 have this column';
-COMMENT ON TABLE idem_consumer IS
-'consumers, numbered, with their policies; edit with idem_register() or plain SQL';
-COMMENT ON COLUMN idem_consumer.retention IS
-'how long records are kept if longer than idem_inbox.retention; NULL: as long as that setting says';
-COMMENT ON COLUMN idem_consumer.lease IS
-'lease of a two-phase attempt that names none; NULL: the setting idem_inbox.lease';
-COMMENT ON COLUMN idem_consumer.owner IS
-'the role whose members may act for this consumer, by name';
-COMMENT ON COLUMN idem_consumer.renew IS
-'whether a record''s retention restarts when a duplicate is delivered';
-COMMENT ON COLUMN idem_consumer.created_at IS
-'infinity: idem_unregister() is about to delete the consumer';
-COMMENT ON COLUMN idem_consumer.tracked_since IS
-'when version 1.1 or later first stored this row';
-COMMENT ON FUNCTION idem_register(text, interval, interval, name, bool) IS
-'creates a consumer or changes its policy; what is NULL stays as it is, in a new consumer as the settings say. retention: how long its records are kept if longer than idem_inbox.retention; lease: of attempts that name none; owner: the role whose members may act for it, of a new consumer the current role; renew: whether retention restarts at each duplicate. To go back to a setting, set the column of idem_consumer to NULL. Errors: 42501 if the current role is no member of the present or the new owner, 42704 for an unknown role';
-COMMENT ON PROCEDURE idem_unregister(text, bool) IS
-'for the administrator: a consumer goes, with its policy and counters; its records are no longer shown, and expire as usual. Waits for the transactions that are open; meanwhile claims for it are error 55006, afterwards they are a new consumer''s. unfinished: forget its records that are not completed. Errors: 42704 for an unknown consumer, 55000 if it has such records and unfinished is not set, 25001 in a transaction block, else as idem_claim()';
 CREATE INDEX idem_manifest_id ON idem_manifest (relation COLLATE "C", consumer_id);
 CREATE INDEX idem_manifest_name ON idem_manifest (relation COLLATE "C", name COLLATE "C");
 CREATE FUNCTION idem_note_consumer() RETURNS trigger
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
-COMMENT ON FUNCTION idem_note_consumer() IS
-'trigger: applies a change of idem_consumer to idem_manifest';
 REVOKE ALL ON FUNCTION idem_note_consumer() FROM PUBLIC;
 CREATE FUNCTION idem_load_warning() RETURNS text
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
-COMMENT ON FUNCTION idem_load_warning() IS
-'for idem_health(): a sign that idem_consumer was not loaded, or NULL';
 REVOKE ALL ON FUNCTION idem_load_warning() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_load_warning() TO pg_monitor;
-COMMENT ON FUNCTION idem_note_load() IS
-'trigger: makes open sessions notice loaded rows';
-COMMENT ON FUNCTION idem_load_problem() IS
-'the first contradiction between idem_manifest and idem_consumer, for which a consumer is refused with 55000; NULL if there is none';
-COMMENT ON FUNCTION idem_accept_load() IS
-'continues with the loaded data as it is: messages whose records are missing can be claimed again, and records belong to the consumer that has their id here. Also replaces damaged filters. False if there was nothing to accept. Errors: 42501 for roles other than the extension''s owner, 25006 when read-only';
-CREATE OR REPLACE FUNCTION idem_health_ring()
-	RETURNS TABLE (status text, detail text, hint text)
-	LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
-	SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-	home regnamespace := (SELECT extnamespace FROM pg_extension WHERE extname = 'idem_inbox');
-BEGIN
-	RETURN QUERY EXECUTE format($q$
-		SELECT 'error', 'The inbox is only partly loaded: ' || problem || '. ' || hint, $1
-		FROM %s.idem_load_problem() WHERE problem IS NOT NULL$q$, home)
-	USING format('SELECT %s.idem_accept_load(); -- only if the load cannot be repeated: messages may be processed twice', home);
-
-	-- Grants made for version 1.1 lack this function.
-	IF NOT FOUND AND has_function_privilege(home || '.idem_load_warning()', 'EXECUTE') THEN
-		RETURN QUERY EXECUTE format($q$
-			SELECT 'warning', 'A load may have failed: ' || warning || '.', $1
-			FROM %s.idem_load_warning() warning WHERE warning IS NOT NULL$q$, home)
-		USING format('SELECT %s.idem_accept_load(); -- only if the load cannot be repeated', home);
-	END IF;
-
-	RETURN QUERY
-		SELECT 'warning',
-			   format('Subscription %I copies part of the inbox, but not %s.', min(s.subname),
-					  string_agg(c.relname, ', ' ORDER BY c.relname) FILTER (WHERE r.srrelid IS NULL)),
-			   format('ALTER SUBSCRIPTION %I REFRESH PUBLICATION; -- after adding them on the publisher',
-					  min(s.subname))
-		FROM pg_extension e
-			 JOIN pg_class c ON c.oid = ANY (e.extconfig) AND c.relkind = 'r'
-			 LEFT JOIN (pg_subscription_rel r
-						JOIN pg_subscription s ON s.oid = r.srsubid
-						JOIN pg_database d ON d.oid = s.subdbid AND d.datname = current_database())
-			   ON r.srrelid = c.oid
-		WHERE e.extname = 'idem_inbox'
-		HAVING count(r.srrelid) NOT IN (0, count(*));
-END
-$$;
-COMMENT ON FUNCTION idem_health_ring() IS
-'for idem_health(): tables that are missing or in conflict after a load';
-CREATE OR REPLACE FUNCTION idem_health_triggers()
-	RETURNS TABLE (status text, detail text, hint text)
-	LANGUAGE sql VOLATILE PARALLEL UNSAFE
-	SET search_path = pg_catalog, pg_temp
-AS $$
-	SELECT 'warning',
-		   format('Trigger %I on %I %s.', t.tgname, c.relname,
-				  CASE t.tgenabled WHEN 'D' THEN 'is disabled'
-								   WHEN 'O' THEN 'does not fire during replication'
-								   ELSE 'fires only during replication' END),
-		   format('ALTER TABLE %s %s TRIGGER %I;', c.oid::regclass,
-				  CASE installed.mode WHEN 'O' THEN 'ENABLE'
-									  WHEN 'R' THEN 'ENABLE REPLICA'
-									  ELSE 'ENABLE ALWAYS' END,
-				  t.tgname)
-	FROM pg_extension e
-		 JOIN pg_class c ON c.oid = ANY (e.extconfig)
-		 JOIN pg_trigger t ON t.tgrelid = c.oid,
-		 LATERAL (SELECT CASE t.tgname
-							 WHEN 'idem_invalidate' THEN 'O'
-							 WHEN 'idem_invalidate_row' THEN 'R'
-							 WHEN 'idem_note_consumer' THEN 'A'
-							 WHEN 'idem_note_load' THEN 'A'
-							 WHEN 'idem_note_truncate' THEN 'A'
-							 WHEN 'idem_replace_ring' THEN 'A'
-						 END::"char") installed(mode)
-	WHERE e.extname = 'idem_inbox' AND t.tgenabled <> installed.mode AND t.tgenabled <> 'A'
-$$;
-COMMENT ON FUNCTION idem_health_triggers() IS
-'for idem_health(): triggers that are disabled, or that pg_restore --disable-triggers has reset';
-CREATE OR REPLACE FUNCTION idem_health_privileges()
-	RETURNS TABLE (status text, detail text, hint text)
-	LANGUAGE sql VOLATILE PARALLEL UNSAFE
-	SET search_path = pg_catalog, pg_temp
-AS $$
-	WITH writer AS (
-		SELECT COALESCE(quote_ident(r.rolname), 'PUBLIC') AS grantee,
-			   CASE c.relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END AS kind,
-			   string_agg(DISTINCT a.privilege_type, ', ') AS privileges,
-			   string_agg(DISTINCT c.oid::regclass::text, ', ') AS relations
-		FROM pg_extension e
-			 JOIN pg_class c ON c.oid = ANY (e.extconfig),
-			 LATERAL (SELECT c.relacl
-					  UNION ALL
-					  SELECT attacl FROM pg_attribute WHERE attrelid = c.oid AND NOT attisdropped) acl(items),
-			 aclexplode(acl.items) a
-			 LEFT JOIN pg_roles r ON r.oid = a.grantee
-		WHERE e.extname = 'idem_inbox' AND a.grantee <> c.relowner
-		  AND a.privilege_type IN ('INSERT', 'UPDATE', 'DELETE', 'TRUNCATE', 'TRIGGER', 'USAGE')
-		GROUP BY 1, 2
-	)
-	SELECT 'warning', format('Role %s may write to %s.', grantee, relations),
-		   format('REVOKE %s ON %s %s FROM %s CASCADE;', privileges, kind, relations, grantee)
-	FROM writer
-	UNION ALL
-	SELECT 'warning', format('Role %I may write to all tables through pg_write_all_data.', r.rolname),
-		   format('REVOKE pg_write_all_data FROM %I;', r.rolname)
-	FROM pg_auth_members m JOIN pg_roles r ON r.oid = m.member
-	WHERE m.roleid = 'pg_write_all_data'::regrole AND NOT r.rolsuper
-	UNION ALL
-	SELECT 'warning',
-		   format('Row security is enabled on %s, so pg_dump fails or omits rows unless its role bypasses it.',
-				  string_agg(c.relname, ', ' ORDER BY c.relname)),
-		   string_agg(format('ALTER TABLE %s DISABLE ROW LEVEL SECURITY;', c.oid::regclass), E'\n' ORDER BY c.relname)
-	FROM pg_extension e JOIN pg_class c ON c.oid = ANY (e.extconfig)
-	WHERE e.extname = 'idem_inbox' AND c.relrowsecurity
-	HAVING count(*) > 0
-$$;
-COMMENT ON FUNCTION idem_health_privileges() IS
-'for idem_health(): roles that may write the tables directly, and row security';
 
 CREATE TRIGGER idem_note_consumer AFTER UPDATE OR DELETE ON idem_consumer
 	FOR EACH ROW EXECUTE FUNCTION idem_note_consumer();
@@ -560,13 +378,6 @@ CREATE TRIGGER idem_note_truncate AFTER TRUNCATE ON idem_consumer
 ALTER TABLE idem_consumer
 	ENABLE ALWAYS TRIGGER idem_note_consumer,
 	ENABLE ALWAYS TRIGGER idem_note_truncate;
-
-COMMENT ON FUNCTION idem_claims() IS
-'the claims of this transaction in the order in which they were made; two_phase: by idem_begin()';
-COMMENT ON FUNCTION idem_complete(anycompatible, text, jsonb, int4) IS
-'completes the open claims of this transaction or, given a message id and a consumer, that claim or two-phase record; false if nothing was left to complete. result: stored for duplicates, see idem_result(). attempt: the fencing token; NULL: not checked. Errors: P0002 without a record, 55000 for the wrong attempt, otherwise as idem_claim()';
-COMMENT ON FUNCTION idem_finish(jsonb) IS
-'completes the one-transaction claims of this transaction, stores the result with those that have none, and returns the number of claims. Errors: 42501 for a result with a claim of another role''s consumer';
 
 --
 -- Pure functions are open to PUBLIC.
@@ -602,18 +413,11 @@ END
 $$;
 
 DROP PROCEDURE idem_execute_outside_extension(text);
-
-COMMENT ON TABLE idem_quarantine IS
-'deliveries whose fingerprint differs from the record''s, counted, and messages that were given up, with an empty fingerprint; read idem_attention, settle with idem_resolve(). A row is deleted two retentions after it was settled';
-COMMENT ON FUNCTION idem_dead(anycompatible, text, text, jsonb) IS
-'gives a message up that fails every time: from the commit on it is a duplicate, to be acknowledged, and idem_attention lists it with the reason, until somebody settles it with idem_resolve(); false if it has a record already, which stays; reason and payload then go to its open mismatch, if any. payload: to process it later, if the broker will not have it any more. Errors: 22004 without a reason, else as idem_claim()';
 CREATE FUNCTION idem_dead_attempt(
 	message_id anycompatible, consumer text, attempt int4,
 	reason text, payload jsonb DEFAULT NULL
 ) RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
-COMMENT ON FUNCTION idem_dead_attempt(anycompatible, text, int4, text, jsonb) IS
-'dead-letters a two-phase record whose side effect can never succeed; false if it is completed already. attempt: the fencing token. Errors: 22004 without a reason, P0002 without a record, 55000 at another attempt, else as idem_claim()';
 REVOKE ALL ON FUNCTION idem_dead_attempt(anycompatible, text, int4, text, jsonb) FROM PUBLIC;
 CREATE VIEW idem_dead_letters AS
 	SELECT q.message_id, c.name AS consumer,
@@ -626,43 +430,13 @@ CREATE VIEW idem_dead_letters AS
 		 pg_catalog.jsonb_array_elements(COALESCE(q.delivered_to OPERATOR(pg_catalog.->) 'earlier', '[]')
 										 OPERATOR(pg_catalog.||) q.delivered_to) d(letter)
 	WHERE q.delivered_to OPERATOR(pg_catalog.?) 'reason';
-COMMENT ON VIEW idem_dead_letters IS
-'dead letters, including those settled in the last two retentions; payload: only for roles that may read idem_quarantine; consumer: NULL once it is unregistered';
 
 CREATE FUNCTION idem_import_position(stream text, stream_position int8, consumer text)
 	RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
-COMMENT ON FUNCTION idem_import_position(text, int8, text) IS
-'for a migration: marks this position and all earlier ones as processed, without a claim. False if the stream has already reached it; never moves a stream back';
 REVOKE ALL ON FUNCTION idem_import_position(text, int8, text) FROM PUBLIC;
 
 ALTER TABLE idem_ring ADD COLUMN configured_retention interval;
-COMMENT ON TABLE idem_ring IS
-'the state of maintenance, one row; every change of history updates it';
-COMMENT ON COLUMN idem_ring.counted_at IS
-'when maintenance last ran';
-COMMENT ON COLUMN idem_ring.skipped IS
-'how far the inbox''s clock is behind the system clock';
-COMMENT ON COLUMN idem_ring.turned_at IS
-'moments at which time had been skipped, and in turned_skipped how much by then';
-COMMENT ON COLUMN idem_ring.current_age IS
-'time counted since the inbox was last empty; no record counts as older';
-COMMENT ON COLUMN idem_ring.previous_age IS
-'time counted since history was last vacuumed and settled entries trimmed';
-COMMENT ON COLUMN idem_ring.packing_table IS
-'the table that is being packed: 1 to 3 for a generation, 4 for idem_kept, 5 for idem_record';
-COMMENT ON COLUMN idem_ring.packing_block IS
-'the block of that table at which packing continues';
-COMMENT ON COLUMN idem_ring.vacuum_after IS
-'the first transaction whose deleted rows have yet to be vacuumed';
-COMMENT ON COLUMN idem_ring.due_in IS
-'time from the last run to the next step; negative while that is overdue';
-COMMENT ON COLUMN idem_ring.configured_retention IS
-'what idem_set_retention() stored; applies unless idem_inbox.retention is set';
-COMMENT ON COLUMN idem_ring.retention IS
-'the retention at the last maintenance step; only an explicit idem_inbox.retention shortens it';
-COMMENT ON COLUMN idem_ring.paused IS
-'what the last maintenance step found wrong with a load; see idem_load_problem()';
 CREATE OR REPLACE VIEW idem_generation AS
 	WITH ring AS (
 		SELECT pg_catalog.max(r.due_in) AS due_in,
@@ -785,20 +559,6 @@ CREATE OR REPLACE VIEW idem_generation AS
 		 CROSS JOIN ring
 		 CROSS JOIN pause
 		 LEFT JOIN idem_next_step() n ON m.role OPERATOR(pg_catalog.=) 'current';
-COMMENT ON VIEW idem_generation IS
-'where records are stored, with estimated rows and bytes. role: current (recent and unfinished records; this row also shows the next maintenance step and what it waits for), previous (packed history; age is that of its oldest record) or draining (a table of an older version that maintenance is emptying)';
-COMMENT ON COLUMN idem_generation.overdue IS
-'how long the next step has been waiting';
-COMMENT ON COLUMN idem_generation."table" IS
-'the same as relation, under its name in the first release';
-COMMENT ON COLUMN idem_generation.retention IS
-'the retention that maintenance applies with this session''s settings';
-COMMENT ON COLUMN idem_generation.retention_source IS
-'the source of idem_inbox.retention as in pg_settings, or else idem_set_retention, or stored if an earlier, longer setting is stored with the data';
-COMMENT ON COLUMN idem_generation.paused IS
-'why maintenance stands still until an operator acts; normally NULL';
-COMMENT ON COLUMN idem_generation.subscription IS
-'the subscription that writes the extension''s tables, if any';
 --
 -- Storing the retention with the data
 --
@@ -844,195 +604,7 @@ BEGIN
 	END LOOP;
 END
 $$;
-COMMENT ON FUNCTION idem_set_retention(interval) IS
-'stores how long records are kept at least; the setting idem_inbox.retention overrides it';
 REVOKE ALL ON FUNCTION idem_set_retention(interval) FROM PUBLIC;
-CREATE OR REPLACE FUNCTION idem_health_maintenance()
-	RETURNS TABLE (status text, detail text, hint text)
-	LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
-	SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-	home regnamespace := (SELECT extnamespace FROM pg_extension WHERE extname = 'idem_inbox');
-	ring record;
-	tolerance interval;
-	preloaded bool;
-	worker_on bool;
-BEGIN
-	EXECUTE format($q$
-		SELECT max(maintained_at) AS maintained_at, max(paused) AS paused,
-			   max(subscription) AS subscription, max(waits_for) AS waits_for,
-			   max(overdue) AS overdue
-		FROM %s.idem_generation$q$, home) INTO ring;
-
-	IF ring.paused IS NOT NULL THEN
-		detail := format('Maintenance is paused: %s.', rtrim(ring.paused, '.'));
-		IF ring.subscription IS NULL THEN
-			hint := format('SELECT %s.idem_maintain(); -- once the ring check is ok', home);
-		ELSE
-			SELECT format('ALTER SUBSCRIPTION %I ENABLE; -- after a cutover, drop it instead', s.subname)
-			INTO hint
-			FROM pg_subscription s JOIN pg_database d ON d.oid = s.subdbid
-			WHERE d.datname = current_database() AND s.subname = ring.subscription
-			  AND NOT s.subenabled;
-		END IF;
-		status := CASE WHEN hint IS NULL THEN 'ok' ELSE 'warning' END;
-		RETURN NEXT;
-		RETURN;
-	END IF;
-
-	-- Reading the view has loaded the library, which defines these settings.
-	tolerance := 10 * current_setting('idem_inbox.naptime')::interval;
-	worker_on := current_setting('idem_inbox.worker');
-	preloaded := current_setting('idem_inbox.max_consumers', true) IS NOT NULL;
-
-	status := 'ok';
-	detail := concat_ws(' ',
-		COALESCE('Maintenance last ran at ' || date_trunc('second', ring.maintained_at) || '.',
-				 'Maintenance has never run.'),
-		CASE
-			WHEN pg_is_in_recovery() THEN 'It runs on the primary only.'
-			WHEN NOT preloaded THEN 'Without idem_inbox in shared_preload_libraries, a scheduler must call idem_maintain().'
-			WHEN NOT worker_on THEN 'With idem_inbox.worker off, a scheduler must call idem_maintain().'
-		END);
-	IF ring.maintained_at IS NULL OR ring.maintained_at < clock_timestamp() - tolerance THEN
-		status := 'warning';
-		hint := concat_ws(E'\n',
-			CASE WHEN preloaded AND NOT worker_on
-				 THEN E'ALTER SYSTEM SET idem_inbox.worker = on;\nSELECT pg_reload_conf();' END,
-			format('SELECT %s.idem_maintain();', home));
-	ELSIF ring.overdue > tolerance AND ring.waits_for ~ '^(prepared |transaction|lock )' THEN
-		status := 'warning';
-		detail := format('The next step is %s overdue and waits for: %s.',
-						 justify_hours(date_trunc('second', ring.overdue)), ring.waits_for);
-		hint := COALESCE(
-			'SELECT pg_terminate_backend(' ||
-				substring(ring.waits_for FROM '^(?:transaction of|lock held by) pid ([0-9]+)') ||
-				', 60000); -- rolls back that session''s transaction',
-			(SELECT format('ROLLBACK PREPARED %L; -- or COMMIT PREPARED, as its coordinator decided', gid)
-			 FROM pg_prepared_xacts
-			 WHERE starts_with(ring.waits_for, format('prepared transaction %L,', gid))
-			 LIMIT 1),
-			'SELECT slot_name, active, xmin FROM pg_replication_slots WHERE xmin IS NOT NULL;');
-	END IF;
-	RETURN NEXT;
-END
-$$;
-COMMENT ON FUNCTION idem_health_maintenance() IS
-'for idem_health(): whether maintenance runs and makes progress';
-CREATE OR REPLACE FUNCTION idem_health_retention()
-	RETURNS TABLE (status text, detail text, hint text)
-	LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
-	SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-	home regnamespace := (SELECT extnamespace FROM pg_extension WHERE extname = 'idem_inbox');
-	retention interval;
-	source text;
-	set_retention text := 'SELECT %s.idem_set_retention(%L);';
-	reset_setting text;
-BEGIN
-	EXECUTE format('SELECT retention, retention_source FROM %s.idem_generation LIMIT 1', home)
-	INTO retention, source;
-	reset_setting := CASE source
-		WHEN 'database' THEN format('ALTER DATABASE %I RESET idem_inbox.retention; ', current_database())
-		WHEN 'configuration file' THEN E'ALTER SYSTEM RESET idem_inbox.retention; -- or edit the file\nSELECT pg_reload_conf(); '
-	END;
-
-	status := 'warning';
-	detail := format('The retention is %s (source: %s).', retention, source);
-	IF source = 'stored' THEN
-		detail := detail || ' idem_inbox.retention is no longer set; a restore may have lost other settings too.';
-		hint := format(set_retention, home, retention);
-	ELSIF retention < '1 hour' THEN
-		detail := detail || ' That is under an hour; a number without a unit means seconds.';
-		hint := concat(reset_setting, format(set_retention, home, '14 days'), ' -- or your longest redelivery delay');
-	ELSE
-		status := 'ok';
-	END IF;
-	RETURN NEXT;
-
-	-- Unless the library is loaded, ALTER DATABASE and ALTER ROLE accept any name and value.
-	RETURN QUERY
-		SELECT 'warning', format('The setting %s = %L is not valid, and is ignored.', m[1], m[2]),
-			   format('ALTER ROLE %s%s RESET %s;', COALESCE(NULLIF(s.setrole, 0)::regrole::text, 'ALL'),
-					  ' IN DATABASE ' || quote_ident(d.datname), quote_ident(m[1]))
-		FROM pg_db_role_setting s
-			 LEFT JOIN pg_database d ON d.oid = s.setdatabase,
-			 unnest(s.setconfig) item,
-			 regexp_match(item, '^(idem_inbox[.][^=]*)=(.*)') m,
-			 regexp_match(m[2], '^ *[+]?([0-9]+[.]?[0-9]*) *(us|ms|s|min|h|d)? *$') value
-		WHERE (s.setdatabase = 0 OR d.datname = current_database())
-		  AND CASE m[1]
-				  WHEN 'idem_inbox.retention' THEN
-					  round(value[1]::numeric * extract(epoch FROM ('1' || COALESCE(value[2], 's'))::interval))
-					  BETWEEN 1 AND 2147483647 IS NOT TRUE
-				  ELSE m IS NOT NULL AND m[1] NOT IN (SELECT name FROM pg_settings)
-			  END;
-
-	IF has_table_privilege('pg_file_settings', 'SELECT') AND
-	   has_function_privilege('pg_show_all_file_settings()', 'EXECUTE') THEN
-		RETURN QUERY
-			SELECT 'warning', format('The setting %s = %L is not valid, and is ignored.', f.name, f.setting),
-				   format('-- Correct line %s of %s, and reload.', f.sourceline, f.sourcefile)
-			FROM pg_file_settings f
-			WHERE f.name = 'idem_inbox.retention' AND f.error IS NOT NULL;
-	END IF;
-END
-$$;
-COMMENT ON FUNCTION idem_health_retention() IS
-'for idem_health(): the retention in force and its source, and settings that are ignored';
-CREATE OR REPLACE FUNCTION idem_health()
-	RETURNS TABLE ("check" text, status text, detail text, hint text)
-	LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE ROWS 10
-	SET search_path = pg_catalog, pg_temp
-	SET lock_timeout = '250ms'
-	SET jit = off
-AS $$
-DECLARE
-	home regnamespace := (SELECT extnamespace FROM pg_extension WHERE extname = 'idem_inbox');
-	no_finding text;
-BEGIN
-	FOR "check", no_finding IN VALUES
-		('maintenance', NULL),
-		('retention', NULL),
-		('indexes', 'All indexes are present and valid.'),
-		('triggers', 'All triggers are enabled.'),
-		('ring', 'No load is incomplete or in conflict.'),
-		('version', NULL),
-		('publications', 'No publication contains only part of the inbox.'),
-		('privileges', 'Only the owner and superusers may write to the tables.'),
-		('casts', 'No implicit cast conflicts with the operators on idem_id.'),
-		('persistence', 'All tables and sequences are logged.')
-	LOOP
-		BEGIN
-			EXECUTE format($q$
-				SELECT CASE WHEN bool_or(status = 'error') THEN 'error'
-							WHEN bool_or(status = 'warning') THEN 'warning'
-							ELSE 'ok' END,
-					   COALESCE(string_agg(detail, E'\n' ORDER BY status, detail), $1),
-					   string_agg(hint, E'\n' ORDER BY status, detail)
-				FROM %s.idem_health_%s()$q$, home, "check")
-			INTO status, detail, hint USING no_finding;
-		EXCEPTION
-			WHEN insufficient_privilege THEN
-				RAISE insufficient_privilege USING MESSAGE = SQLERRM,
-					HINT = 'idem_health() requires the privileges of pg_monitor, or idem_grant(role, ''monitor'').';
-			WHEN lock_not_available THEN
-				status := 'warning';
-				detail := 'The check could not run because a table is locked.';
-				hint := 'SELECT pid, relation::regclass, granted FROM pg_locks WHERE mode = ''AccessExclusiveLock'';';
-			WHEN OTHERS THEN
-				status := 'error';
-				detail := format('The check could not run: %s.', SQLERRM);
-				hint := format('SELECT * FROM %s.idem_health_%s(); -- shows the full error', home, "check");
-		END;
-		RETURN NEXT;
-	END LOOP;
-END
-$$;
-COMMENT ON FUNCTION idem_health() IS
-'checks whether the inbox is sound, without scanning the records: one row per check, with status ok, warning or error; hint: SQL for a superuser to review and run, NULL if ok. For members of pg_monitor, also on a hot standby';
 
 --
 -- For the test suites of applications.  extconfig lists the extension's tables;
@@ -1060,8 +632,6 @@ BEGIN
 	EXECUTE format('SELECT %s.idem_stats_reset(NULL::text)', home);
 END
 $$;
-COMMENT ON FUNCTION idem_reset() IS
-'for tests: deletes the messages of all consumers and resets the counters; consumers, retention and grants stay';
 REVOKE ALL ON FUNCTION idem_reset() FROM PUBLIC;
 
 CREATE FUNCTION idem_age(age interval) RETURNS void
@@ -1106,8 +676,6 @@ BEGIN
 	END LOOP;
 END
 $$;
-COMMENT ON FUNCTION idem_age(interval) IS
-'for tests: makes everything stored that much older, leases included; idem_maintain() then expires what is due';
 REVOKE ALL ON FUNCTION idem_age(interval) FROM PUBLIC;
 
 --
@@ -1168,87 +736,7 @@ BEGIN
 	END LOOP;
 END
 $$;
-COMMENT ON FUNCTION idem_grant(name, text) IS
-'for the extension''s owner: grants a role what a consumer, operator, monitor or test suite needs, including USAGE on the schema';
 REVOKE ALL ON FUNCTION idem_grant(name, text) FROM PUBLIC;
-
-CREATE OR REPLACE VIEW idem_attention AS
-	WITH home AS (
-		SELECT e.extnamespace::pg_catalog.regnamespace AS schema
-		FROM pg_catalog.pg_extension e
-		WHERE e.extname OPERATOR(pg_catalog.=) 'idem_inbox'
-	)
-	SELECT CASE
-			   WHEN r.lease_until OPERATOR(pg_catalog.>) pg_catalog.clock_timestamp()
-			   THEN 'in progress for long'
-			   ELSE 'lease ran out'
-		   END AS reason,
-		   r.message_id::idem_id AS message_id,
-		   c.name AS consumer,
-		   r.received_at AS since,
-		   pg_catalog.clock_timestamp() OPERATOR(pg_catalog.-) r.received_at AS age,
-		   r.attempt,
-		   NULL::int8 AS deliveries,
-		   r.detail OPERATOR(pg_catalog.->>) 'role' AS role,
-		   r.detail OPERATOR(pg_catalog.->>) 'application_name' AS application_name,
-		   r.detail OPERATOR(pg_catalog.->>) 'client_addr' AS client_addr,
-		   pg_catalog.format('SELECT %s.idem_resolve(%L, %L, ''complete''); -- or ''abandon'', if it certainly did not happen',
-							 home.schema, r.message_id, c.name) AS resolve,
-		   NULL::text AS error,
-		   NULL::jsonb AS payload
-	FROM (SELECT consumer_id, message_id, received_at, lease_until, attempt, detail
-		  FROM idem_record WHERE completed_at IS NULL
-		  UNION ALL
-		  SELECT consumer_id, message_id, received_at, lease_until, attempt, detail
-		  FROM idem_generation_1 WHERE completed_at IS NULL
-		  UNION ALL
-		  SELECT consumer_id, message_id, received_at, lease_until, attempt, detail
-		  FROM idem_generation_2 WHERE completed_at IS NULL
-		  UNION ALL
-		  SELECT consumer_id, message_id, received_at, lease_until, attempt, detail
-		  FROM idem_generation_3 WHERE completed_at IS NULL) r
-		 CROSS JOIN home
-		 JOIN idem_consumer c ON c.consumer_id OPERATOR(pg_catalog.=) r.consumer_id
-	WHERE r.lease_until IS NULL
-	   OR r.lease_until OPERATOR(pg_catalog.<=) pg_catalog.clock_timestamp()
-	   OR r.received_at OPERATOR(pg_catalog.+) idem_attention_after() OPERATOR(pg_catalog.<=) pg_catalog.clock_timestamp()
-	UNION ALL
-	SELECT CASE WHEN q.given_up THEN 'given up' ELSE 'mismatch' END,
-		   q.message_id, c.name, q.first_at,
-		   pg_catalog.clock_timestamp() OPERATOR(pg_catalog.-) q.first_at,
-		   NULL, q.deliveries,
-		   q.delivered_to OPERATOR(pg_catalog.->>) 'role',
-		   q.delivered_to OPERATOR(pg_catalog.->>) 'application_name',
-		   q.delivered_to OPERATOR(pg_catalog.->>) 'client_addr',
-		   pg_catalog.format(CASE
-								 WHEN q.delivered_to OPERATOR(pg_catalog.?) 'stream' THEN 'SELECT %s.idem_resolve(%L, %L, ''dismiss''); -- to process it, publish it again first'
-								 WHEN q.given_up THEN 'SELECT %s.idem_resolve(%L, %L, ''forget''); -- to process it when it is sent again; or ''dismiss'', to leave it at that'
-								 ELSE 'SELECT %s.idem_resolve(%L, %L, ''dismiss''); -- or ''forget'', to process the new content'
-							 END,
-							 home.schema, q.message_id, c.name),
-		   q.delivered_to OPERATOR(pg_catalog.->>) 'reason',
-		   CASE WHEN pg_catalog.has_table_privilege(q.tableoid, 'SELECT')
-				THEN q.delivered_to OPERATOR(pg_catalog.->) 'payload' END
-	FROM (SELECT tableoid, *, fingerprint OPERATOR(pg_catalog.=) '' AS given_up
-		  FROM idem_quarantine) q
-		 CROSS JOIN home
-		 JOIN idem_consumer c ON c.consumer_id OPERATOR(pg_catalog.=) q.consumer_id
-	WHERE q.dismissed_at IS NULL
-	UNION ALL
-	SELECT 'unsent', o.message_id, c.name, o.since,
-		   pg_catalog.clock_timestamp() OPERATOR(pg_catalog.-) o.since,
-		   NULL, NULL, NULL, NULL, NULL,
-		   pg_catalog.format('SELECT %s.idem_resolve(%L, %L, ''dismiss''); -- deletes them; to publish them instead, see idem_unsent()',
-							 home.schema, o.message_id, c.name),
-		   NULL, NULL
-	FROM (SELECT consumer_id, message_id, pg_catalog.min(stored_at) AS since
-		  FROM idem_outbox
-		  WHERE stored_at OPERATOR(pg_catalog.+) idem_attention_after() OPERATOR(pg_catalog.<=) pg_catalog.clock_timestamp()
-		  GROUP BY consumer_id, message_id) o
-		 CROSS JOIN home
-		 JOIN idem_consumer c ON c.consumer_id OPERATOR(pg_catalog.=) o.consumer_id;
-COMMENT ON VIEW idem_attention IS
-'what a person should look at: attempts whose lease ran out, attempts in progress for longer than idem_inbox.attention_after, deliveries with other content, messages that were given up (error: why; payload: only for who may read idem_quarantine), unsent messages older than that setting; who claimed or delivered, as of then, and the call that resolves each';
 
 --
 -- Privileges on new relations that depend on the database.  This must follow
@@ -1351,45 +839,3 @@ END
 $$;
 
 DROP PROCEDURE idem_execute_outside_extension(text);
-
---
--- Warn about what the extension cannot decide for the user.
---
-DO $$
-DECLARE
-	script_path pg_catalog.text := pg_catalog.current_setting('search_path');
-	home pg_catalog.regnamespace;
-	finding record;
-BEGIN
-	SET LOCAL search_path = pg_catalog, pg_temp;
-	SELECT extnamespace INTO home FROM pg_extension WHERE extname = 'idem_inbox';
-
-	SELECT string_agg(DISTINCT a.grantee::regrole::text, ', ') AS roles INTO finding
-	FROM pg_default_acl def, aclexplode(def.defaclacl) a
-	WHERE def.defaclrole = quote_ident(current_user)::regrole AND def.defaclobjtype = 'f'
-	  AND def.defaclnamespace IN (0, home::oid) AND a.grantee NOT IN (0, def.defaclrole);
-	IF finding.roles IS NOT NULL THEN
-		RAISE WARNING 'default privileges grant EXECUTE on functions of extension "idem_inbox" to %', finding.roles
-		USING DETAIL = 'These roles may be able to register consumers, claim messages and run maintenance.',
-			  HINT = 'Revoke EXECUTE on the idem_* functions from roles that do not consume messages.';
-	END IF;
-
-	-- pg_write_all_data applies to every table and needs no warning here.
-	FOR finding IN EXECUTE format($q$
-		SELECT * FROM %s.idem_health_privileges()
-		WHERE NOT starts_with(hint, 'REVOKE pg_write_all_data')$q$, home)
-	LOOP
-		RAISE WARNING 'a role has write access to the data of extension "idem_inbox"'
-		USING DETAIL = finding.detail,
-			  HINT = 'Consumers need no table privileges. Unless this is intended, run: ' || finding.hint;
-	END LOOP;
-
-	FOR finding IN EXECUTE format('SELECT * FROM %s.idem_health_casts()', home) LOOP
-		RAISE WARNING 'an implicit cast conflicts with the operators of extension "idem_inbox"'
-		USING DETAIL = finding.detail,
-			  HINT = 'Create the extension in a schema outside the search_path. For an inbox that is in use, idem_health() shows how to move only the operators.';
-	END LOOP;
-
-	PERFORM set_config('search_path', script_path, true);
-END
-$$;

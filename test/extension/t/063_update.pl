@@ -1,4 +1,4 @@
-# ALTER EXTENSION UPDATE through every version, and draining, while sessions claim.
+# ALTER EXTENSION UPDATE from the last release, and draining, while sessions claim.
 # No claim fails, and records and consumers stay.
 
 use strict;
@@ -7,20 +7,21 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemLoadTest qw(drain_sql);
-use IdemTest qw(bare_claims);
+use IdemTest qw(bare_claims no_worker);
 use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $node = IdemTest::new_node('main', preload => 1, extension => 0,
-	conf => ['idem_inbox.worker = off', 'autovacuum = off']);
+	conf => ['autovacuum = off']);
+my ($release) = slurp_file("$FindBin::RealBin/../../../Makefile") =~ /^last_release = (\S+)/m;
 
-$node->safe_psql('postgres', q{
-	CREATE ROLE app LOGIN;
-	CREATE EXTENSION idem_inbox VERSION '1.0'});
+$node->safe_psql('postgres', "CREATE ROLE app LOGIN; CREATE EXTENSION idem_inbox VERSION '$release'");
 $node->safe_psql('postgres', "\\set round first\n" . slurp_file("$FindBin::RealBin/../../upgrade/fill.sql"));
 $node->safe_psql('postgres', q{
 	SELECT idem_register('payments', owner => 'app');
-	SELECT idem_claim('current-' || n, 'mailer') FROM generate_series(1, 10) n});
+	-- A dump of version 1.1 fills this table.
+	INSERT INTO idem_generation_1 (received_at, completed_at, consumer_id, message_id)
+	SELECT now(), now(), consumer_id, 'current-' || n FROM idem_consumer, generate_series(1, 10) n WHERE name = 'mailer'});
 
 # What the load below claims is not in it.
 my $state = q{
@@ -86,11 +87,8 @@ my $more = sub {
 };
 IdemTest::poll($node, q{SELECT count(*) = 6 FROM pg_stat_activity WHERE usename = 'app'});
 $more->();
-foreach my $target (q{TO '1.1'}, '')
-{
-	$node->safe_psql('postgres', "ALTER EXTENSION idem_inbox UPDATE $target");
-	$more->();
-}
+$node->safe_psql('postgres', 'ALTER EXTENSION idem_inbox UPDATE');
+$more->();
 foreach (1 .. 3)
 {
 	$node->safe_psql('postgres', 'SELECT idem_pack(); SELECT idem_maintain()');

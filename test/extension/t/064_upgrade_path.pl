@@ -1,6 +1,6 @@
-# Every update path leads to the catalog of a fresh installation: definitions,
+# The update leads to the catalog of a fresh installation: definitions,
 # comments, privileges and what a dump keeps.  Users' grants survive the update.
-# With ALL_UPDATES=yes, every release gets the tests that the first and the last get.
+# The update from 1.0 runs every script; test/upgrade/objects.pl starts from each release's own build.
 #
 # Tags: slow
 
@@ -9,11 +9,9 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
-use IdemTest qw(bare_claims);
-use List::Util qw(uniq);
+use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
-use version;
 
 my $node = IdemTest::new_node('main');
 my $catalog = slurp_file("$FindBin::RealBin/../../upgrade/catalog.sql");
@@ -57,13 +55,10 @@ sub dumped_grants
 	return map { $_ => 1 } $dump =~ /^GRANT \w+ ON \w+ public\.(\w+).* TO app;$/mg;
 }
 
-# As versions, so that 1.10 follows 1.9.
-my @releases = sort { version->parse("v$a") <=> version->parse("v$b") }
-  uniq map { /([\d.]+)\.sql$/ } glob "$FindBin::RealBin/../../../update/idem_inbox--*.sql";
-cmp_ok(scalar @releases, '>=', 2, 'there are released scripts');
+my ($last) = slurp_file("$FindBin::RealBin/../../../Makefile") =~ /^last_release = (\S+)/m;
 
 $node->safe_psql('postgres', 'CREATE ROLE app');
-foreach my $release (@releases)
+foreach my $release ('1.0', $last)
 {
 	my $create = "CREATE EXTENSION idem_inbox VERSION '$release'";
 	my $update = 'ALTER EXTENSION idem_inbox UPDATE';
@@ -74,8 +69,6 @@ foreach my $release (@releases)
 	is($node->safe_psql($updated, q{SELECT detail FROM idem_health() WHERE status <> 'ok' AND "check" <> 'maintenance'}),
 		'', 'idem_health() has no finding');
 
-	# The update from the first release runs every script.
-	next unless $ENV{ALL_UPDATES} || $release eq $releases[0] || $release eq $releases[-1];
 	is(differences(database_after("BEGIN; $create; $update; COMMIT")), '',
 		"update from $release in the transaction that installed it");
 
@@ -91,9 +84,11 @@ foreach my $release (@releases)
 	cmp_ok(scalar @remaining, '>', 50, "$release: grants are dumped");
 	is(join(' ', grep { !$after{$_} } @remaining), '', 'also after the update');
 
-	$database = database_after($create, 'ALTER DEFAULT PRIVILEGES GRANT ALL ON FUNCTIONS TO app');
+	$database = database_after($create, map { "ALTER DEFAULT PRIVILEGES GRANT ALL ON $_ TO app" } qw(FUNCTIONS TABLES SCHEMAS));
 	like(($node->psql($database, $update))[2], qr/WARNING: +default privileges grant EXECUTE .* to app$/m,
 		"$release: the update warns that new functions are granted by default");
+	is($node->safe_psql($database, q{SELECT detail FROM idem_health() WHERE status <> 'ok' AND "check" <> 'maintenance'}),
+		'', 'and gives that role no access to the data');
 }
 
 foreach my $mistake (

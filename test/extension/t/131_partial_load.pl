@@ -56,35 +56,25 @@ sub all_but
 
 # Consumers 1 to 3 have the message; the third is gone.
 $node->safe_psql('postgres', outcome_function());
-my @versions = ('1.0', '1.1', $node->safe_psql('postgres', q{SELECT extversion FROM pg_extension WHERE extname = 'idem_inbox'}));
-foreach my $version (@versions)
-{
-	my $pack = $version eq $versions[-1] ? 'SELECT idem_pack();' : '';
-
-	$node->safe_psql('postgres', qq{CREATE DATABASE "$version"});
-	$node->safe_psql($version, qq{
-		CREATE EXTENSION idem_inbox VERSION '$version';
-		SELECT idem_register('c'), idem_register('long', retention => '10 years', renew => true), idem_register('gone');
-		SELECT idem_claim('m', name) FROM idem_consumer;
-		$pack CALL idem_unregister('gone'); $maintain});
-}
-my $dump = dump_tables($node, $versions[-1]);
+$node->safe_psql('postgres', 'CREATE DATABASE source');
+$node->safe_psql('source', qq{
+	CREATE EXTENSION idem_inbox;
+	SELECT idem_register('c'), idem_register('long', retention => '10 years', renew => true), idem_register('gone');
+	SELECT idem_claim('m', name) FROM idem_consumer;
+	SELECT idem_pack(); CALL idem_unregister('gone'); $maintain});
+my $dump = dump_tables($node, 'source');
 
 srand 1;
-foreach my $version (@versions)
+foreach my $option (qw(--data-only --disable-triggers --inserts))
 {
-	foreach my $option (qw(--data-only --disable-triggers --inserts))
-	{
-		my $whole = dump_tables($node, $version, $option);
-		my @loads = map { join $maintain, empty_sql(), @{$whole}{ shuffle sort keys %$whole } } 1 .. 3;
+	my $whole = dump_tables($node, 'source', $option);
+	my @loads = map { join $maintain, empty_sql(), @{$whole}{ shuffle sort keys %$whole } } 1 .. 3;
 
-		is(target(map { $_ . deliver(qw(c long gone)) } @loads), join("\n", ('duplicate|duplicate|claimed') x 3),
-			"$version $option: a whole dump in any order, with maintenance in between");
-	}
+	is(target(map { $_ . deliver(qw(c long gone)) } @loads), join("\n", ('duplicate|duplicate|claimed') x 3),
+		"$option: a whole dump in any order, with maintenance in between");
 }
 
-foreach my $source ([ 'current', $dump ], [ '1.1', dump_tables($node, '1.1') ],
-	[ 'no triggers', dump_tables($node, $versions[-1], '--disable-triggers') ])
+foreach my $source ([ 'current', $dump ], [ 'no triggers', dump_tables($node, 'source', '--disable-triggers') ])
 {
 	my ($name, $tables) = @$source;
 

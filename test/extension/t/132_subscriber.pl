@@ -7,7 +7,7 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
-use IdemLoadTest qw(claim_sql drain_sql dump_tables empty_sql outcome_function pass_days_sql);
+use IdemLoadTest qw(claim_sql dump_tables empty_sql outcome_function pass_days_sql);
 use IdemTest qw(bare_claims);
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -104,31 +104,6 @@ $publisher->safe_psql('postgres', q{CALL idem_unregister('gone')});
 $publisher->wait_for_catchup('part');
 is($subscriber->safe_psql('postgres', "DROP SUBSCRIPTION part; $calls"),
 	'duplicate|duplicate', 'a consumer unregistered since the dump is not missed');
-
-# A publisher that has not been updated yet, and then is.
-$publisher->safe_psql('postgres', q{CREATE DATABASE older});
-$publisher->safe_psql('older', q{
-	CREATE EXTENSION idem_inbox VERSION '1.1';
-	CREATE PUBLICATION move FOR ALL TABLES;
-	SELECT idem_claim_position('s', 1, 'd');
-	INSERT INTO idem_ring DEFAULT VALUES});
-$subscriber->safe_psql('postgres',
-	empty_sql() . "CREATE SUBSCRIPTION part CONNECTION '$connstr dbname=older' PUBLICATION move");
-$subscriber->wait_for_subscription_sync($publisher, 'part');
-my $session = $subscriber->background_psql('postgres');
-is($session->query_safe(q{SELECT idem_seen('m-1', 'd')}), 'f', 'a session finds the old tables empty');
-$publisher->safe_psql('older', claim_sql('m', 'd'));
-$publisher->wait_for_catchup('part');
-is($session->query_safe($calls), 'duplicate|duplicate', 'and notices when rows arrive in one');
-
-is($publisher->safe_psql('older', 'ALTER EXTENSION idem_inbox UPDATE;' . drain_sql()), 'drained', 'the publisher is updated');
-like($subscriber->safe_psql('postgres', $health), qr/^warning\|.*idem_history_block/, 'the subscription lacks the new tables');
-$subscriber->safe_psql('postgres', 'ALTER SUBSCRIPTION part REFRESH PUBLICATION');
-$subscriber->wait_for_subscription_sync($publisher, 'part');
-$subscriber->safe_psql('postgres', 'DROP SUBSCRIPTION part');
-is($session->query_safe("$calls; SELECT count(*) FROM idem_inbox"),
-	"duplicate|duplicate\n20", 'until it is refreshed');
-$session->quit;
 
 $publisher->safe_psql('postgres', 'CREATE TABLE price (id int); CREATE PUBLICATION prices FOR TABLE price');
 is( $subscriber->safe_psql('postgres', qq{

@@ -97,7 +97,7 @@ sql(load_without(''));
 is(sql("DELETE FROM idem_history_segment WHERE segment_id = $segment;", pass_days_sql(1)), '', 'one segment loses its row');
 is(sql(q{SELECT outcome($$idem_claim('m', 'whole')$$)}), '55000', 'a new session refuses claims after maintenance too');
 
-# Before 1.7 it did, and that state can arrive in a dump or through an update.
+# Before 1.7 it did, and that state can arrive in a dump.  test/upgrade/repairs.pl has the update.
 my $hide_damage = 'UPDATE idem_ring SET packed_records = (SELECT sum(records) FROM idem_history_segment);';
 my $redeliver = q{BEGIN; SELECT outcome($$idem_claim(md5('1'), 'damaged')$$); ROLLBACK;};
 my $stored_sum = 'SELECT packed_records FROM idem_ring;';
@@ -105,21 +105,6 @@ sql($hide_damage);
 my $hidden = dump_tables($node, 'postgres');
 is(sql(empty_sql(), @{$hidden}{ sort keys %$hidden }, $redeliver), '55000', 'a restored sum does not hide the damage');
 is(sql(load_without(''), $stored_sum, $redeliver), "1600\nduplicate", 'a complete restore keeps its sum');
-
-# That table is empty, and has a column that 1.7 lacks.
-sql(q{DROP EXTENSION idem_inbox; CREATE EXTENSION idem_inbox VERSION '1.7';}, load_without('idem_resolution'));
-is( join('|', $node->psql('postgres', "BEGIN; ALTER EXTENSION idem_inbox UPDATE; $stored_sum ROLLBACK")),
-	'0|1600|', 'so does the update of a healthy inbox, without a message');
-sql("DELETE FROM idem_history_segment WHERE segment_id = $segment;", $hide_damage);
-$session = $node->background_psql('postgres');
-is($session->query_safe($redeliver), 'claimed', 'the damage is hidden before the update');
-like(($node->psql('postgres', 'ALTER EXTENSION idem_inbox UPDATE'))[2],
-	qr/WARNING:  a segment .* is missing.*idem_accept_load/s, 'the update reports it');
-is($session->query_safe($redeliver), '55000', 'an open session then refuses claims');
-$session->quit;
-sql('SELECT idem_maintain()');
-is(sql($redeliver), '55000', 'and so does a new one after maintenance');
-is(sql('SELECT idem_accept_load();', $stored_sum, $redeliver), "t\n800\nclaimed", 'until the loss is accepted');
 
 $node->stop;
 done_testing();

@@ -122,16 +122,6 @@ is(sql(q{INSERT INTO idem_consumer (consumer_id, name, owner) VALUES (50, 'f', u
 $session->query_safe('COMMIT');
 is(sql($maintain, "SELECT last_value FROM $sequence"), 50, 'and catches up afterwards');
 
-# Version 1.1 left stale entries until the next maintenance.
-sql('CREATE DATABASE older');
-is( $node->safe_psql('older', qq{
-		CREATE EXTENSION idem_inbox VERSION '1.1';
-		SELECT idem_register('d', '1 year'), idem_claim('m', 'c'), idem_claim('m', 'd') \\gset
-		$delete UPDATE idem_consumer SET retention = '1 day';
-		$claims ALTER EXTENSION idem_inbox UPDATE; $claims $maintain $entries}),
-	"claimed|duplicate|\nduplicate|duplicate|\nstate 1 d 1 day, removed 2 c, state 3 c",
-	'before and after the update');
-
 # Only the session that registered a consumer can have cached it.
 foreach my $undo ('ROLLBACK TO s; COMMIT', 'ROLLBACK', q{PREPARE TRANSACTION 'p'; ROLLBACK PREPARED 'p'})
 {

@@ -27,10 +27,10 @@ sub run
 	return ($node->psql('postgres', join("\n", @statements), on_error_stop => 0))[1];
 }
 
-# A ring in mid-rotation.  A placeholder is completed at -infinity.
+# What a dump of 1.1 leaves in mid-rotation.  A placeholder is completed at -infinity.
 run('CREATE DATABASE older');
 $node->safe_psql('older', q{
-	CREATE EXTENSION idem_inbox VERSION '1.1';
+	CREATE EXTENSION idem_inbox;
 	SELECT idem_register('c'), idem_register('long', retention => '10 years');
 	INSERT INTO idem_ring (next_open, look_in_kept, current_age, retention) VALUES (true, true, '89 days', '90 days');
 	INSERT INTO idem_manifest (stamp, kind, relation, retention) VALUES (1, 'state', 'idem_ring', '90 days');
@@ -41,7 +41,7 @@ $node->safe_psql('older', q{
 				 ('generation_1', $$'-infinity'$$, 1, 'next'), ('generation_2', 'now()', 1, 'next')) v(t, at, c, m) \gexec
 	INSERT INTO idem_generation_1 (received_at, completed_at, consumer_id, attempt, message_id)
 	VALUES (now(), '-infinity', 1, NULL, 'forgotten'), (now(), NULL, 1, 1, 'begun'), (now(), 'infinity', 1, 2, 'abandoned')});
-is($node->safe_psql('older', $redeliver), $known, 'before the update');
+is($node->safe_psql('older', $redeliver), $known, 'the source knows them');
 
 foreach my $option (qw(--data-only --disable-triggers))
 {
@@ -63,7 +63,6 @@ foreach my $option (qw(--data-only --disable-triggers))
 }
 
 # Calls that change a record, while its table is being drained.
-$node->safe_psql('older', 'ALTER EXTENSION idem_inbox UPDATE');
 my $session = $node->background_psql('older');
 is( $session->query_safe(q{
 		BEGIN;

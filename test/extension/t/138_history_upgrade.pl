@@ -1,4 +1,4 @@
-# What is packed depends on the version of the SQL objects and on the encoding.
+# Results are packed whole, and text only if its encoding is known.
 #
 # Tags: slow
 
@@ -14,25 +14,16 @@ use Test::More;
 my $node = IdemTest::new_node('main', extension => 0,
 	init => { extra => [ '--encoding=UTF8', '--locale=C' ] });
 
-# Packs 200 results; returns the versions of all blocks, and how many results are intact.
-sub pack_results
-{
-	my ($first) = @_;
-
-	return $node->safe_psql('postgres', qq{
+is( $node->safe_psql('postgres', q{
+		CREATE EXTENSION idem_inbox;
 		SELECT count(idem_claim(i, 'c')), count(idem_complete(i, 'c', to_jsonb(repeat(i::text, 100))))
-		FROM generate_series($first, $first + 199) i \\gset
-		SELECT idem_pack() \\gset
+		FROM generate_series(1, 200) i \gset
+		SELECT idem_pack() \gset
 		SELECT array_agg(DISTINCT get_byte(data, 0)) FROM idem_history_block;
 		SELECT count(*) FROM idem_inbox
 		WHERE result = to_jsonb(repeat(message_id, 100)) AND received_at < now() AND idem_seen(message_id, 'c');
-		SELECT * FROM idem_check()});
-}
-
-$node->safe_psql('postgres', q{CREATE EXTENSION idem_inbox VERSION '1.2'});
-is(pack_results(1), "{1}\n200", 'the objects of 1.2 get the format of 1.2');
-$node->safe_psql('postgres', 'ALTER EXTENSION idem_inbox UPDATE');
-is(pack_results(201), "{1,2}\n400", 'after the update, new blocks are compressed and old ones are read');
+		SELECT * FROM idem_check()}),
+	"{2}\n200", 'results are packed in the compressed format');
 
 # pg_dump -E gives the bytes of a SQL_ASCII database their encoding.
 $node->safe_psql('postgres', q{CREATE DATABASE old ENCODING 'SQL_ASCII' TEMPLATE template0; CREATE DATABASE new});

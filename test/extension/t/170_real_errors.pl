@@ -1,5 +1,5 @@
 # idem_cause() against the real errors of test/extension/causes/errors.csv, in both editions and in
-# several encodings; and what becomes of the causes that version 1.4 stored.
+# several encodings.
 #
 # Tags: slow
 
@@ -81,38 +81,6 @@ is($node->safe_psql('extension', <<'SQL'), '', 'a status is kept in errors that 
 SQL
 is($node->safe_psql('extension', q{SELECT idem_cause($$no answer from http://pay/O'Brien/x$$)}),
 	'no answer from http://pay/*', 'an apostrophe does not end a URL');
-
-is( $node->safe_psql('postgres', q{
-		CREATE EXTENSION idem_inbox VERSION '1.4';
-		SELECT FROM generate_series(501, 504) i, idem_fail(i, 'c', 'status code ' || i, 'x');
-		SELECT FROM idem_settle(501, 'c', 'letter', 'dismiss');
-		CALL idem_erase('c', ARRAY[504]);
-		SELECT cause FROM idem_causes;
-		ALTER EXTENSION idem_inbox UPDATE;
-		SELECT idem_undo_dismissal(consumer, dismissed_at) FROM idem_dismissals;
-		SELECT string_agg(cause, ', ' ORDER BY cause) FROM idem_causes}),
-	"status code *\n1\nstatus code 501, status code 502, status code 503",
-	'the update splits a cause of version 1.4');
-
-$node->safe_psql('postgres', 'CREATE DATABASE traces');
-is( $node->safe_psql('traces', q{
-		CREATE EXTENSION idem_inbox VERSION '1.5';
-		SELECT FROM unnest(ARRAY['A', 'B']) root, idem_fail(root, 'c', E'status 500\nCaused by: ' || root, 'x');
-		SELECT cause FROM idem_causes;
-		ALTER EXTENSION idem_inbox UPDATE;
-		SELECT cause FROM idem_causes ORDER BY 1;
-		SELECT idem_settle_cause('c', 'letter', 'status 500', 'dismiss'), idem_settle_cause('c', 'letter', 'status 500', 'replay')}),
-	"status 500\nA; in status 500\nB; in status 500\n0|2",
-	'and one of version 1.5, whose spelling still replays');
-
-my (undef, $unchanged, $warning) = $node->psql('postgres', q{
-	INSERT INTO idem_letter (consumer_id, message_id, superseded, kind, first_at, last_at,
-							 deliveries, failures, reason, cause)
-	SELECT consumer_id, 'm' || i, 0, 'message', now(), now(), 1, 1, 'code 1', 'code *'
-	FROM idem_consumer, generate_series(1, 10000) i;
-	SELECT FROM idem_inbox_private._idem_regroup();
-	SELECT count(*) FROM idem_letter WHERE cause = 'code *'});
-like("$unchanged $warning", qr/^10000 .*too many failures/, 'but not so many that claims would wait for long');
 
 $node->stop;
 done_testing();

@@ -1,5 +1,5 @@
 # A table that is renamed, moved or detached from the extension never makes the
-# inbox forget a message, in any version.  Claims and maintenance go on without
+# inbox forget a message.  Claims and maintenance go on without
 # the objects that they do not use.
 #
 # Tags: slow
@@ -12,7 +12,7 @@ use lib "$FindBin::RealBin/../../support";
 use IdemTest qw(bare_claims no_worker);
 use Test::More;
 
-my $node = IdemTest::new_node('main', extension => 0);
+my $node = IdemTest::new_node('main');
 
 sub sql
 {
@@ -31,41 +31,24 @@ sub error_of
 my $copies = q{
 	SELECT string_agg(DISTINCT idem_claim(n, 'orders')::text, ' ') FROM generate_series(1, 20) n};
 
-sub retire_each_table
-{
-	my ($version) = @_;
-	my @tables = split /\n/, sql(q{
-		SELECT relname FROM pg_class JOIN pg_extension e ON pg_class.oid = ANY (e.extconfig)
-		WHERE extname = 'idem_inbox' AND relkind = 'r' ORDER BY relname});
-
-	cmp_ok(scalar @tables, '>=', 8, "$version: the tables are found");
-	foreach my $table (@tables)
-	{
-		foreach my $change ("ALTER TABLE $table RENAME TO retired", "ALTER TABLE $table SET SCHEMA attic",
-			"ALTER EXTENSION idem_inbox DROP TABLE $table")
-		{
-			# The first copies fill the session's caches.
-			my (undef, $stdout, $stderr) = $node->psql('postgres', "BEGIN; $copies; $change; $copies");
-
-			like("$stdout\n$stderr", qr/\Aduplicate\n(?:duplicate\n\z|.*ERROR:  relation "$table" of extension)/,
-				"$version: $change");
-		}
-	}
-	return;
-}
-
-# As text, 1.10 would precede 1.2.
-sql(qq{CREATE SCHEMA attic; CREATE EXTENSION idem_inbox VERSION '1.0'; $copies});
-foreach my $version (qw(1.1 1.2 1.10))
-{
-	is(sql("BEGIN; $copies; ALTER EXTENSION idem_inbox UPDATE TO '$version'; $copies; COMMIT"),
-		"duplicate\nduplicate", "a session notices its own update to $version");
-	retire_each_table($version) unless $version eq '1.2';
-}
-
 # Some records are rows, and some are packed.
-sql(qq{ALTER EXTENSION idem_inbox UPDATE; SELECT idem_pack(), idem_forget(20, 'orders'); $copies});
-retire_each_table('today');
+sql(qq{CREATE SCHEMA attic; $copies; SELECT idem_pack(), idem_forget(20, 'orders'); $copies});
+my @tables = split /\n/, sql(q{
+	SELECT relname FROM pg_class JOIN pg_extension e ON pg_class.oid = ANY (e.extconfig)
+	WHERE extname = 'idem_inbox' AND relkind = 'r' ORDER BY relname});
+
+cmp_ok(scalar @tables, '>=', 8, 'the tables are found');
+foreach my $table (@tables)
+{
+	foreach my $change ("ALTER TABLE $table RENAME TO retired", "ALTER TABLE $table SET SCHEMA attic",
+		"ALTER EXTENSION idem_inbox DROP TABLE $table")
+	{
+		# The first copies fill the session's caches.
+		my (undef, $stdout, $stderr) = $node->psql('postgres', "BEGIN; $copies; $change; $copies");
+
+		like("$stdout\n$stderr", qr/\Aduplicate\n(?:duplicate\n\z|.*ERROR:  relation "$table" of extension)/, $change);
+	}
+}
 
 like(error_of("ALTER TABLE idem_history_segment RENAME TO retired; CREATE TABLE idem_history_segment (LIKE retired INCLUDING ALL); $copies"),
 	qr/ERROR:  relation "idem_history_segment_pkey" of extension/, 'an empty table cannot take the place of one');
@@ -76,7 +59,7 @@ sql('CREATE DATABASE restored');
 $node->command_ok([ 'pg_restore', '--exit-on-error', '-j', 2, '-d', 'restored', $dump ], 'is restored');
 is($node->safe_psql('restored', $copies), 'duplicate', 'with its records');
 like(($node->psql('restored', "ALTER TABLE idem_outbox RENAME TO retired; $copies"))[2],
-	qr/"idem_outbox" of extension.*\nHINT:  If it was renamed/, 'and knows its version');
+	qr/"idem_outbox" of extension.*\nHINT:  If it was renamed/, 'and needs its tables');
 
 # The hint, in a session that has met the error.
 my $session = $node->background_psql('postgres', on_error_stop => 0);
@@ -108,7 +91,7 @@ foreach ([ idem_outbox => q{idem_claim('o', 'orders')} ], [ idem_letter => q{ide
 
 like(error_of(q{ALTER SCHEMA idem_inbox_private RENAME TO retired; ALTER TABLE idem_ring SET (fillfactor = 90);
 		SELECT idem_receive('l', 'c', 'body')}),
-	qr/ERROR:  schema "idem_inbox_private" of extension/, 'a renamed private schema is no older version either');
+	qr/ERROR:  schema "idem_inbox_private" of extension/, 'a renamed private schema is an error too');
 
 # Indexes
 my $indexes = q{FROM pg_index, pg_extension WHERE extname = 'idem_inbox' AND indrelid = ANY (extconfig)};
@@ -126,7 +109,7 @@ is( sql(qq{
 
 foreach (
 	[ idem_record_unfinished => q{SELECT count(*) FROM idem_takeover_next('orders')} ],
-	[ idem_outbox_claim => q{SELECT count(*) FROM idem_unsent(1, 'orders')} ],
+	[ idem_outbox_claim => q{SELECT count(*) FROM idem_unsent_ready(1, 'orders')} ],
 	[ idem_outbox_age => q{SELECT count(*) FROM idem_unsent_next('orders')} ])
 {
 	my ($index, $call) = @$_;

@@ -1,4 +1,4 @@
-# The extension is updated from 1.12 amid claims, sends, relays, retries and maintenance.
+# The extension is updated from the last release amid claims, sends, relays, retries and maintenance.
 # No call fails, each message takes effect once, and each outgoing one is published once.
 #
 # Tags: slow load
@@ -8,11 +8,12 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
-use IdemTest qw(bare_claims no_worker);
+use IdemTest qw(no_worker);
+use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $node = IdemTest::new_node('main', extension => 0, preload => 1,
-	conf => [ 'log_statement = none', 'client_min_messages = error', 'idem_inbox.naptime = 1' ]);
+	conf => [ 'log_statement = none', 'client_min_messages = error' ]);
 
 sub sql
 {
@@ -21,8 +22,9 @@ sub sql
 	return $node->safe_psql('postgres', $sql);
 }
 
+my ($release) = slurp_file("$FindBin::RealBin/../../../Makefile") =~ /^last_release = (\S+)/m;
+sql("CREATE EXTENSION idem_inbox VERSION '$release'");
 sql(<<'SQL');
-CREATE EXTENSION idem_inbox VERSION '1.12';
 SELECT idem_register('c');
 SELECT idem_set_schedule('c', first => '1 s', longest => '1 s');
 CREATE SEQUENCE claims;
@@ -116,12 +118,9 @@ sub stop_loop
 }
 
 await_progress();
-foreach my $version (qw(1.13 1.14 1.15 1.16))
-{
-	is(($node->psql('postgres', qq{SET lock_timeout = '3s'; ALTER EXTENSION idem_inbox UPDATE TO '$version'}, timeout => 180))[2],
-		'', "the update to $version succeeds");
-	await_progress();
-}
+is(($node->psql('postgres', q{SET lock_timeout = '3s'; ALTER EXTENSION idem_inbox UPDATE}, timeout => 180))[2],
+	'', 'the update succeeds');
+await_progress();
 
 stop_loop($_) foreach qw(claim deliver send);
 IdemTest::poll($node, 'SELECT retrying + unsent = 0 FROM idem_backlog');

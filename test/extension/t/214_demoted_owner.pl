@@ -1,6 +1,6 @@
 # The role that has created the extension is no longer a superuser, or no longer exists, and another
 # one updates it.  The inbox works, its dumps have the same grants, and no lesser role gains anything.
-# With ALL_UPDATES=yes, the update is tested from every release that it can repair.
+# test/upgrade/foreign_code.pl does the update on each release's own build.
 #
 # Tags: slow host
 
@@ -28,6 +28,18 @@ my $owners = q{
 		 LEFT JOIN pg_namespace n ON (n.tableoid, n.oid) = (classid, objid)
 	WHERE extname = 'idem_inbox'};
 my $functions_of_app = q{SELECT oid::regprocedure FROM pg_proc WHERE proowner = 'app'::regrole ORDER BY oid};
+
+# Before 1.16, an update left its new objects to the role that ran it.
+my $leave_to_admin = q{
+	ALTER VIEW idem_lines OWNER TO admin;
+	ALTER VIEW idem_ordering_keys OWNER TO admin;
+	ALTER VIEW idem_inbox_private._idem_senders OWNER TO admin;
+	ALTER FUNCTION idem_set_min_retention OWNER TO admin;
+	ALTER FUNCTION idem_error_text OWNER TO admin;
+	UPDATE pg_init_privs SET initprivs = acl
+	FROM (SELECT oid, relacl FROM pg_class WHERE relowner = 'admin'::regrole
+		  UNION ALL SELECT oid, proacl FROM pg_proc WHERE proowner = 'admin'::regrole) o(oid, acl)
+	WHERE objoid = o.oid};
 
 sub as
 {
@@ -101,30 +113,18 @@ sub hand_over
 $node->safe_psql('postgres', q{
 	CREATE ROLE admin LOGIN SUPERUSER; CREATE ROLE deploy LOGIN; CREATE ROLE app LOGIN; CREATE ROLE ops LOGIN; CREATE ROLE helper});
 
-# The update from 1.4 creates a table and views, and the later ones only views or functions.
-my ($minor) = $last =~ /(\d+)$/;
-foreach my $release ($ENV{ALL_UPDATES} ? map { "1.$_" } 4 .. $minor : '1.4')
-{
-	install($release, "$update TO '$last'", $demote, $update);
-	is(as('admin', $owners), 'deploy', "installed as $release: the update gives every object to the demoted owner");
-	is(dumped_privileges(), '', 'and a dump grants nothing');
-	works("installed as $release");
-}
-
-install('1.0', $demote);
-like(($node->psql('shop', $update))[2], qr/ERROR:  permission denied/, 'an early update needs the owner to be a superuser');
-as('admin', $_) foreach $promote, $update, $demote;
-is(as('admin', $owners), 'deploy', 'such an owner gets every object too');
+install($last, $demote, $update);
+is(as('admin', $owners), 'deploy', 'the update gives every object to the demoted owner');
 is(dumped_privileges(), '', 'and a dump grants nothing');
-works('after a later demotion');
+works('after the update');
 
 install('1.14', "CREATE ROLE former SUPERUSER; SET ROLE former; $update TO '$last'", $demote, $update);
 is(scalar $node->psql('shop', 'DROP ROLE former'), 0, 'nothing depends any more on the role that made an earlier update');
 is(dumped_privileges(), '', 'nor does a dump name it');
-works('installed as 1.14');
+works('after a later demotion');
 
 # The application's role is a superuser only while it updates.  A grant to an object's owner leaves no trace.
-install('1.6', q{SELECT idem_grant('app', 'consumer'), idem_register('orders', owner => 'app')});
+install('1.6', 'GRANT EXECUTE ON FUNCTION idem_claim_in_order, idem_set_key TO app');
 foreach my $target ("TO '$last'", '')
 {
 	as('admin', "ALTER ROLE app SUPERUSER; SET ROLE app; $update $target; RESET ROLE; ALTER ROLE app NOSUPERUSER");
@@ -133,7 +133,7 @@ foreach my $target ("TO '$last'", '')
 }
 is(as('admin', $functions_of_app), '', 'although it no longer owns them');
 is( as('admin', q{SELECT bool_or(has_function_privilege('app', oid, 'EXECUTE')) FROM pg_proc
-				  WHERE proname IN ('idem_set_min_retention', '_idem_held_retention')}),
+				  WHERE proname IN ('idem_set_min_retention', '_idem_store_retention')}),
 	'f', "it gets none that is private, or acts with the owner's privileges");
 like(dumped_privileges(), qr/^GRANT \N*idem_deliver\N* TO app;/m, 'a dump has its grants');
 restores('after an update by a consumer');
@@ -145,7 +145,7 @@ as('admin', $_) foreach example($page, 'schema-usage') =~ s/inbox/public/r, $upd
 works('with that grant');
 
 # Users' grants on what earlier updates have left to admin.
-install('1.4', "$update TO '$last'", $demote, q{
+install($last, $leave_to_admin, $demote, q{
 	SELECT idem_setup('{orders}', guards => false);
 	GRANT EXECUTE ON FUNCTION idem_set_min_retention TO ops WITH GRANT OPTION;
 	GRANT SELECT (consumer) ON idem_lines TO ops;
@@ -164,7 +164,7 @@ foreach my $case ([ 'a superuser', $promote, 'admin deploy' ], [ 'demoted', $dem
 {
 	my ($name, $change, $expected) = @$case;
 
-	install('1.4', "$update TO '$last'", q{SELECT idem_setup('{orders}', guards => false)}, $change);
+	install($last, $leave_to_admin, q{SELECT idem_setup('{orders}', guards => false)}, $change);
 	my $consumer = $node->background_psql('shop', extra_params => [ '-U', 'app' ]);
 	$consumer->query_safe(q{BEGIN; SELECT idem_deliver('open', 'orders', 'x'), idem_enqueue_text('orders', 'billing', 'x')});
 	$consumer->query_safe(q{SELECT idem_take('orders'); SELECT idem_unsent_lease('orders'); TABLE idem_backlog}) if $change eq $promote;
@@ -183,7 +183,7 @@ my %gifts = (
 		SELECT format('ALTER ROUTINE %s OWNER TO app', oid::regprocedure) FROM pg_proc WHERE proname ~ '^idem_(claim|version)' \gexec});
 foreach my $name (sort keys %gifts)
 {
-	install('1.14', $gifts{$name});
+	install($last, $gifts{$name});
 	my $before = as('admin', $functions_of_app);
 	as('admin', $update);
 	is(as('admin', $functions_of_app), $before, "a role that was given $name gets no function");
@@ -194,7 +194,7 @@ is(as('admin', "$functions_of_app; SELECT tablename FROM pg_tables WHERE tableow
 	"idem_claims\nidem_letter", "what a lesser role controls does not become the owner's");
 
 # The remedy for what no update repairs.  The role is dropped afterwards.
-install('1.6', "$update TO '$last'", $update, q{SELECT idem_setup('{orders}', guards => false)}, $demote);
+install($last, $leave_to_admin, $update, q{SELECT idem_setup('{orders}', guards => false)}, $demote);
 like(($node->psql('shop', 'TABLE idem_backlog'))[2], qr/permission denied/,
 	"a later demotion locks the owner out of an early update's view");
 $privileges = dumped_privileges();
@@ -226,7 +226,7 @@ SKIP:
 }
 
 # pg_upgrade gives the extension to the bootstrap superuser, but not its objects.
-install('1.14', "$update TO '$last'", 'CREATE DATABASE kept TEMPLATE shop', $demote);
+install($last, 'CREATE DATABASE kept TEMPLATE shop', $demote);
 hand_over();
 $node->safe_psql('postgres', $promote);
 my $upgraded = IdemTest::new_node('upgraded', start => 0);
