@@ -6,17 +6,21 @@
 // under which deferred triggers are meant to run.
 
 import { reasonOf } from '../messages/error_text.js';
-import { NO_COMMIT, TransactionEnded, sqlstate } from '../messages/errors.js';
+import { CommitNotConfirmed, NO_COMMIT, TransactionEnded, sqlstate } from '../messages/errors.js';
+import type { Database } from './database.js';
 import { directOf } from './pg_connection.js';
-import { literal } from './statements.js';
+import { XID, literal } from './statements.js';
 
 const UNDEFINED_OBJECT = '42704';
-/** By SQLSTATE: the inbox's words for a COMMIT that require_finish refuses, and for a send after the end. */
-const AFTER_END = new Map([['2D000', 'transaction did not complete'], ['55000', 'holds no claim to send under']]);
+/** A COMMIT that require_finish has refused, or a procedure's. */
+const REFUSED_COMMIT = '2D000';
+/** What idem_send() raises without a claim. */
+export const NO_CLAIM = '55000';
 
 /** Who made a claim, and where. */
 export interface Claimant {
   role: string;
+  xid: string | null;
   /** The inbox's schema, quoted and followed by a dot. */
   prefix: string;
 }
@@ -35,7 +39,7 @@ export function checkQuery(tx: unknown, role: string, condition: string): string
   return `DO ${literal(`BEGIN ${steps.map((step) => `PERFORM ${step};`).join(' ')} END`)}`;
 }
 
-export function finishQuery(tx: unknown, { role, prefix }: Claimant): string {
+export function finishQuery(tx: unknown, { role, prefix }: Pick<Claimant, 'role' | 'prefix'>): string {
   return checkQuery(tx, role, `${prefix}idem_finish() > 0`);
 }
 
@@ -45,11 +49,18 @@ export function isFailedCheck(error: unknown): boolean {
 }
 
 /** Whether a handler's error shows that it has ended its transaction and gone on. */
-export function followsEnd(error: unknown): boolean {
-  const words = AFTER_END.get(sqlstate(error));
-  return words !== undefined && reasonOf(error).includes(words);
+export async function followsEnd<Tx>(error: unknown, db: Database<Tx>, tx: Tx, xid: unknown): Promise<boolean> {
+  if (sqlstate(error) !== NO_CLAIM) return sqlstate(error) === REFUSED_COMMIT;
+  // That code has other causes too. Those leave the claim's transaction open, or failed.
+  return db.query<Claimant>(tx, `SELECT ${XID}`).then(({ rows }) => rows[0]?.xid !== xid, () => false);
 }
 
-export function translateFailedCheck(error: unknown): never {
-  throw isFailedCheck(error) ? new TransactionEnded() : error;
+/** For the error of a try. If that is unconfirmed, a hook may have written after its ROLLBACK. */
+export function asEnded(error: Error): Error {
+  if (error instanceof CommitNotConfirmed) return new TransactionEnded(error.message);
+  return isFailedCheck(error) ? new TransactionEnded() : error;
+}
+
+export function translateFailedCheck(error: Error): never {
+  throw asEnded(error);
 }

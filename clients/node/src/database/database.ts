@@ -1,15 +1,10 @@
 // One consumer's access to the database.
 
-import { reasonOf } from '../messages/error_text.js';
-import { UsageError, asError, requireFunction, sqlstate } from '../messages/errors.js';
-import { NOT_INSTALLED, notInstalled } from '../messages/log_text.js';
+import { UsageError, requireFunction } from '../messages/errors.js';
 import type { Adapter, Fingerprint, Options, Published } from '../types.js';
 import { Conflicts } from './conflicts.js';
 import { statements } from './statements.js';
 import { lend } from './transaction_guard.js';
-
-const MISSING_OR_FORBIDDEN = ['42883', '42501'];
-const RECHECK_MS = 60_000;
 
 /** The options that an Inbox and a Runner share. */
 type Common = Pick<
@@ -42,11 +37,9 @@ export class Database<Tx> {
   readonly fingerprint;
   readonly publishTimeoutMs;
   readonly logger;
-  /** When each function was last found to be unavailable. */
-  private readonly missing = new Map<string, number>();
 
   constructor(
-    private readonly adapter: Adapter<Tx>, readonly consumer: string, readonly options: Common,
+    protected readonly adapter: Adapter<Tx>, readonly consumer: string, readonly options: Common,
   ) {
     const { fingerprint = 'bytes', publishTimeoutMs = 30_000, logger = console } = options;
     // The database would reject some of these as invalid data, which looks like a bad message.
@@ -77,23 +70,8 @@ export class Database<Tx> {
     return fingerprint === this.fingerprint ? this.sql : this.bytesSql;
   }
 
-  /**
-   * Knex reports success as soon as a handler commits or rolls back, and the rest of the work then
-   * fails. That error counts, unless hasCommitted() finds that it was a commit.
-   */
-  commit<T>(
-    work: (tx: Tx) => Promise<T>, conflicts = new Conflicts(), hasCommitted?: () => Promise<boolean>,
-  ): Promise<T> {
-    return conflicts.repeat(async () => {
-      let working: Promise<T> | undefined;
-      const result = await this.adapter.transaction((tx) => working = lend(tx, work));
-      try {
-        await working;
-      } catch (error) {
-        if (!await hasCommitted?.()) throw error;
-      }
-      return result;
-    });
+  commit<T>(work: (tx: Tx) => Promise<T>): Promise<T> {
+    return new Conflicts().repeat(() => this.adapter.transaction((tx) => lend(tx, work)));
   }
 
   query<Row>(tx: Tx, text: string, ...values: unknown[]): Promise<Rows<Row>> {
@@ -112,34 +90,5 @@ export class Database<Tx> {
   /** Runs a statement in a transaction of its own. */
   async rows<Row>(text: string, ...values: unknown[]): Promise<Row[]> {
     return (await this.commit((tx) => this.query<Row>(tx, text, ...values))).rows;
-  }
-
-  /** Calls a function of 1.3 or later. Undefined if the inbox is older or the grant is missing. */
-  async ifAvailable<T>(name: string, consequence: string, job: () => Promise<T>): Promise<T | undefined> {
-    if (performance.now() < (this.missing.get(name) ?? -Infinity) + RECHECK_MS) return undefined;
-    try {
-      return await job();
-    } catch (error) {
-      if (NOT_INSTALLED.includes(sqlstate(error)) && !await this.isInstalled()) {
-        notInstalled.add(asError(error));
-        throw error;
-      }
-      if (!MISSING_OR_FORBIDDEN.includes(sqlstate(error))) throw error;
-      this.unavailable(name, reasonOf(error), consequence);
-      return undefined;
-    }
-  }
-
-  private isInstalled(): Promise<boolean | undefined> {
-    return this.commit((tx) => this.value(tx, this.sql.exists, `${this.sql.prefix}idem_version`));
-  }
-
-  /** Warns once. */
-  unavailable(name: string, reason: string, consequence: string): void {
-    if (!this.missing.has(name)) {
-      this.logger.warn(`${name} is unavailable (${reason}), so ${consequence}. ` +
-        'Update the inbox and repeat idem_grant() for this role.');
-    }
-    this.missing.set(name, performance.now());
   }
 }

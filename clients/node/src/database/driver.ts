@@ -7,7 +7,8 @@ import { directOf } from './pg_connection.js';
 import type { FirstStatement, Parameter, TextRow } from './pg_first_query.js';
 
 export class Driver<Tx> {
-  constructor(private readonly adapter: Adapter<Tx>) {}
+  /** A test may keep a transaction open around ours, which then never really commit. */
+  constructor(private readonly adapter: Adapter<Tx>, readonly isInTest: boolean) {}
 
   get isEmbedded(): boolean {
     return this.adapter.maxConnections === 'embedded';
@@ -15,7 +16,7 @@ export class Driver<Tx> {
 
   /** The work must start with queryFirst(), which may have to send the BEGIN. */
   transaction<T>(loan: Loan, work: Work<Tx, T>): Promise<T> {
-    return transactOnLoan(this.adapter, loan, work);
+    return transactOnLoan(this.adapter, loan, work, { defersBegin: true });
   }
 
   queryFirst(tx: Tx, statement: FirstStatement, values: Parameter[] = []): Promise<TextRow> {

@@ -1,92 +1,70 @@
-// Finds the inbox, and checks that a claim would work.
+// Finds the inbox, and checks its version, the role's grants, and that a claim would work.
 
 import { randomUUID } from 'node:crypto';
 import { describe } from '../messages/error_text.js';
 import { UsageError } from '../messages/errors.js';
 import type { Database } from './database.js';
 
+/** Reads only the catalog, so it needs no grant. $1 lists the functions that the role must be able to call. */
 export const INBOXES = `SELECT nspname::text AS schema, pg_function_is_visible(p.oid) AS visible,
-    EXISTS (SELECT FROM pg_proc
-            WHERE proname = 'idem_retry_take' AND pronamespace = n.oid) AS current,
-    EXISTS (SELECT FROM pg_proc WHERE proname = 'idem_set_key' AND pronamespace = n.oid) AS keys,
-    concat_ws(' ', inet_server_addr(), current_setting('port'), current_database(), p.oid) AS database,
-    NOT EXISTS (SELECT FROM pg_extension
-                WHERE extname = 'idem_inbox' AND extnamespace = n.oid) AS portable
+    e.oid IS NULL AS portable,
+    coalesce(extversion, substring(pg_get_functiondef(p.oid) FROM '''([0-9]+[.][0-9]+)')) AS version,
+    (SELECT string_agg(DISTINCT f.proname || '()', ', ') FROM pg_proc f
+     WHERE f.pronamespace = n.oid AND f.proname = ANY ($1::text[]::name[])
+       AND NOT has_function_privilege(f.oid, 'EXECUTE')) AS forbidden,
+    concat_ws(' ', inet_server_addr(), current_setting('port'), current_database(), p.oid) AS database
   FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
+    LEFT JOIN pg_extension e ON extname = 'idem_inbox' AND extnamespace = n.oid
   WHERE proname = 'idem_version' AND pronargs = 0 AND nspname !~ '^pg_temp_' ORDER BY 1`;
 
 const HAS_CITUS = "SELECT 1 WHERE to_regclass('pg_catalog.pg_dist_local_group') IS NOT NULL";
 const IS_CITUS_WORKER = 'SELECT 1 FROM pg_catalog.pg_dist_local_group WHERE groupid <> 0';
 
-const FORBIDDEN = `SELECT string_agg(DISTINCT proname || '()', ', ') AS value
-  FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
-  WHERE nspname = $1::text AND proname = ANY ($2::text[]::name[])
-    AND NOT has_function_privilege(p.oid, 'EXECUTE')`;
-
-const MAY_LEASE = `SELECT count(*) = 5 AS value FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
-  WHERE nspname = $1::text AND has_function_privilege(p.oid, 'EXECUTE') AND proname IN (
-    'idem_unsent_lease', 'idem_unsent_renew', 'idem_unsent_release', 'idem_unsent_report', 'idem_unsent_age')`;
-
-const MAY_CHECK_DUE = `SELECT true AS value FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
-  WHERE nspname = $1::text AND proname = 'idem_has_due' AND has_function_privilege(p.oid, 'EXECUTE')`;
-
 const FOR_CONSUMING = [
-  'claim', 'claim_retry', 'finish', 'receive', 'retry_take', 'postpone', 'fail', 'dead', 'status'];
-const FOR_PUBLISHING = ['send', 'unsent_ready', 'unsent_take', 'unsent_fail', 'sent'];
+  'claim', 'claim_retry', 'claim_in_order', 'set_key', 'finish', 'receive', 'retry_take', 'postpone', 'fail',
+  'dead', 'status', 'has_due'];
+const FOR_SENDING = [
+  'send', 'sent', 'unsent_ready', 'unsent_lease', 'unsent_renew', 'unsent_release', 'unsent_report',
+  'unsent_fail', 'unsent_age', 'begin', 'complete', 'extend', 'takeover', 'abandon'];
 
 /** A row of INBOXES. */
-export interface Found {
+export interface Installation {
   schema: string;
   visible: boolean;
-  /** Version 1.4 or later. */
-  current: boolean;
-  /** Version 1.5 or later. */
-  keys: boolean;
+  portable: boolean;
+  version: string | null;
+  /** The needed functions that the role may not call. */
+  forbidden: string | null;
   /** Tells databases apart, also those of different servers. */
   database: string;
-  portable: boolean;
 }
 
-export interface Installation extends Found {
-  /** Version 1.6 or later, and this role may lease outgoing messages. */
-  leases: boolean;
+/** Returns the parameter of INBOXES. */
+export function neededFunctions({ sends }: { sends: boolean }): string[] {
+  return [...FOR_CONSUMING, ...sends ? FOR_SENDING : []].map((name) => `idem_${name}`);
 }
 
-function updateCommand({ portable }: Found): string {
-  return portable ? 'install()' : 'ALTER EXTENSION idem_inbox UPDATE';
-}
-
-export function requireKeys(inbox: Installation): void {
-  if (inbox.keys) return;
-  throw new UsageError(
-    `keys need an inbox of version 1.5 or later. Run ${updateCommand(inbox)}, and restart the runner.`);
-}
-
-export function requireLeases(inbox: Installation): void {
-  if (inbox.leases) return;
-  throw new UsageError("an effect's concurrency and perSecond need an inbox of version 1.6 or later. " +
-    `Run ${updateCommand(inbox)}, and restart the process.`);
+/** A missing grant is no UsageError, because a deployment may grant it later. */
+export function requireUsable({ version, portable, forbidden }: Installation): void {
+  const [major = 0, minor = 0] = (version ?? '').split('.').map(Number);
+  if (!(major > 1 || (major === 1 && minor >= 16))) {
+    throw new UsageError(`the inbox is of version ${String(version)}, but this package needs 1.16 or later. ` +
+      `Run ${portable ? 'install()' : 'ALTER EXTENSION idem_inbox UPDATE'}.`);
+  }
+  if (forbidden) throw new Error(`permission denied for ${forbidden}. Call idem_grant(role, 'consumer').`);
 }
 
 /** Throws UsageError for what waiting cannot fix. */
-export async function findInbox<Tx>(db: Database<Tx>): Promise<Installation> {
+export async function findInbox<Tx>(db: Database<Tx>, needed: string[]): Promise<Installation> {
   // A worker lacks the grants or the tables, so its own error would mislead.
   if ((await db.rows(HAS_CITUS)).length > 0 && (await db.rows(IS_CITUS_WORKER)).length > 0) {
     throw new UsageError('this server is a Citus worker. Connect to the coordinator.');
   }
-  return db.commit(async (tx) => {
-    const found = chooseInbox((await db.query<Found>(tx, INBOXES)).rows, db.options.schema);
-    return { ...found, leases: await db.value(tx, MAY_LEASE, found.schema) === true };
-  });
-}
-
-/** Whether this role may call idem_has_due(), which needs version 1.10. */
-export async function mayCheckDue<Tx>(db: Database<Tx>, { schema, leases }: Installation): Promise<boolean> {
-  return leases && (await db.rows(MAY_CHECK_DUE, schema)).length > 0;
+  return chooseInbox(await db.rows<Installation>(INBOXES, needed), db.options.schema);
 }
 
 /** Takes the rows of INBOXES. */
-export function chooseInbox<Row extends Found>(all: Row[], schema: string | undefined): Row {
+export function chooseInbox<Row extends Installation>(all: Row[], schema: string | undefined): Row {
   const candidates = schema === undefined ? all : all.filter((each) => each.schema === schema);
   const found = candidates.length === 1 ? candidates[0] : all.find(({ visible }) => visible);
   if (candidates.length === 0) {
@@ -97,25 +75,15 @@ export function chooseInbox<Row extends Found>(all: Row[], schema: string | unde
     const names = describe(all.map((each) => each.schema).join(', '));
     throw new UsageError(`there are inboxes in the schemas ${names}. Pass the schema option.`);
   }
-  if (!found.current) {
-    throw new UsageError(`a runner needs an inbox of version 1.4 or later. Run ${updateCommand(found)}.`);
-  }
+  requireUsable(found);
   return found;
 }
 
 /** Throws the error that a message would meet. */
-export async function checkInbox<Tx>(
-  db: Database<Tx>, { schema, portable }: Installation, { publishes = db.options.publish != null } = {},
-): Promise<void> {
-  const needed = [...FOR_CONSUMING, ...publishes ? FOR_PUBLISHING : []];
+export async function checkInbox<Tx>(db: Database<Tx>, { portable }: Installation): Promise<void> {
   const probe = [`probe:${randomUUID()}`, db.consumer];
   const rollBack = new Error('the check has passed');
   await db.commit(async (tx) => {
-    const forbidden = await db.value<string>(
-      tx, FORBIDDEN, schema, needed.map((name) => `idem_${name}`));
-    if (forbidden) {
-      throw new Error(`permission denied for ${forbidden}. Call idem_grant(role, 'consumer').`);
-    }
     // It meets the same obstacles as a claim, but its rollback does not count as a failure.
     await db.query(tx, db.sql.receive, ...probe, Buffer.alloc(0), null, null, '0');
     throw rollBack;

@@ -48,11 +48,13 @@ function offering<Tx, T>(loan: Loan, transact: Transact<Tx, T>, work: Work<Tx, T
   });
 }
 
-/** For a runner, which ends the loan itself. */
-export function transactOnLoan<Tx, T>(adapter: Adapter<Tx>, loan: Loan, work: Work<Tx, T>): Promise<T> {
+/** The caller ends the loan. */
+export function transactOnLoan<Tx, T>(
+  adapter: Adapter<Tx>, loan: Loan, work: Work<Tx, T>, { defersBegin }: { defersBegin: boolean },
+): Promise<T> {
   // Before Node.js 24, an asynchronous context slows down every promise of the process.
   const shortcut = shortcuts.get(Reflect.get(adapter, 'transaction')) as OnLoan<Tx> | undefined;
-  return shortcut?.(loan, work, true) ?? offering(loan, (job) => adapter.transaction(job), work);
+  return shortcut?.(loan, work, defersBegin) ?? offering(loan, (job) => adapter.transaction(job), work);
 }
 
 /** Makes the transaction function of an adapter that borrows its connection itself. */
@@ -79,8 +81,9 @@ export function libraryTransaction<Tx>(
         warnOfLibrary(`cannot reach ${library}'s connections, so it cannot discard one whose ROLLBACK ` +
           `was lost, and a later transaction may commit failed work. ${remedy}`);
       }
-      ending = loan.connection?.reset();
-      return work(tx);
+      const { connection } = loan;
+      ending = connection?.reset();
+      return connection ? connection.cancelAfterError(work(tx)) : work(tx);
     });
     // Prisma and older versions of Kysely do not read the answer to their COMMIT.
     if (ending?.isRollback) throw new UsageError(ROLLED_BACK);

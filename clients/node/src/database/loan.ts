@@ -13,6 +13,13 @@ interface Held {
   release: (destroy?: boolean) => void;
 }
 
+interface Terms {
+  /** Only a runner has one, on the clock of performance.now(). */
+  deadline?: number;
+  /** Whether an open transaction on the connection is a test's, rather than a borrower's leftover. */
+  mayJoin?: boolean;
+}
+
 export class Loan {
   /** Whether the connection broke, did not answer or was read-only. */
   wasFaulty = false;
@@ -22,8 +29,7 @@ export class Loan {
   private hasEnded = false;
   private returning: Promise<void> | undefined;
 
-  /** Only a runner has a deadline, on the clock of performance.now(). */
-  constructor(private readonly deadline?: number) {}
+  constructor(private readonly terms: Terms = {}) {}
 
   get hasConnection(): boolean {
     return this.held !== undefined;
@@ -52,7 +58,12 @@ export class Loan {
       this.isWaiting = false;
     }
     const { connection } = this.held;
-    if (connection.hasLeftovers) await connection.clearLeftovers();
+    try {
+      if (connection.hasLeftovers) await connection.clearLeftovers(this.terms.mayJoin ?? false);
+    } catch (error) {
+      this.giveBack(true);
+      throw error;
+    }
     connection.hasBegun = false;
     return connection;
   }
@@ -68,7 +79,7 @@ export class Loan {
 
   /** Destroys the connection if it is still held. It takes a second or two at most. */
   async end({ isFaulty = false } = {}): Promise<void> {
-    const { held, deadline } = this;
+    const { held, terms: { deadline } } = this;
     if (this.isWaiting && !this.hasEnded && deadline !== undefined) {
       this.pool?.limitConnecting(Math.max(MIN_CONNECTING_MS, deadline - performance.now()));
     }
@@ -94,7 +105,7 @@ export class Loan {
     this.wasFaulty = isFaulty || isBusy || isBroken;
     try {
       // A cancelled COMMIT is visible before it is replicated, which only a runner allows for.
-      if (this.deadline === undefined) return;
+      if (this.terms.deadline === undefined) return;
       if (this.wasFaulty) this.pool?.distrustAll();
       if (isBusy && !isBroken && !isRecovering) await connection.cancel();
     } finally {

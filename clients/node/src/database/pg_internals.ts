@@ -23,9 +23,12 @@ interface Listener {
 
 const inside = (client: ClientBase): ClientInternals => client;
 
-export function listenToServer(client: PoolClient, { onError, onCommand, onReady }: Listener): void {
-  inside(client).connection
-    ?.on('errorMessage', onError).on('commandComplete', onCommand).on('readyForQuery', onReady);
+/** Returns false if the client does not let it. */
+export function listenToServer(client: PoolClient, { onError, onCommand, onReady }: Listener): boolean {
+  const { connection } = inside(client);
+  const isEmitted = connection !== undefined && connection.listenerCount('readyForQuery') > 0;
+  connection?.on('errorMessage', onError).on('commandComplete', onCommand).on('readyForQuery', onReady);
+  return isEmitted;
 }
 
 export function whenReady(client: PoolClient): Promise<unknown> {

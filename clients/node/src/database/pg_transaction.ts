@@ -20,7 +20,7 @@ export function transactionsOn(pool: PgPool): OnLoan<PoolClient> {
       connection.needsBegin = defersBegin && takesCustomQueries(client);
       if (!connection.needsBegin) await client.query('BEGIN');
       const ending = connection.reset();
-      const result = await work(client);
+      const result = await connection.cancelAfterError(work(client));
       const answer = await client.query(connection.commitQuery) as QueryResult | QueryResult[];
       const last = Array.isArray(answer) ? answer.at(-1) : answer;
       if (last?.command !== 'COMMIT') throw new UsageError(NOT_AWAITED);

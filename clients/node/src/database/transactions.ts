@@ -3,6 +3,7 @@
 
 import { RunnerStopped, isConnectionLost, isReadOnly, sqlstate } from '../messages/errors.js';
 import type { Adapter } from '../types.js';
+import { STATUS } from './confirmation.js';
 import { Conflicts } from './conflicts.js';
 import type { Driver } from './driver.js';
 import type { Work } from './lending.js';
@@ -16,10 +17,10 @@ import { Transaction } from './transaction.js';
 // Behind a pooler, the process may be serving somebody else by now. The transaction's id tells, or
 // else the time of its start.
 const TERMINATE: FirstStatement = {
-  text: `SELECT pg_backend_pid() AS pid, count(pg_terminate_backend(a.pid))::text
+  text: `SELECT pg_backend_pid() AS pid, NULL::text AS xid, count(pg_terminate_backend(a.pid))::text
     FROM pg_stat_activity a WHERE a.pid = $1::text::int
       AND (backend_xid = $2::text::xid8::xid OR ${epochOf('xact_start')} = $3::text)`,
-  columns: ['pid'],
+  columns: ['pid', 'xid'],
   isFrequent: false,
 };
 
@@ -102,20 +103,9 @@ export class Transactions<Tx> implements Adapter<Tx> {
 
   /** The work must set the server's limits. */
   async run<T>(transaction: Transaction<Tx>, work: Work<Tx, T>): Promise<T> {
-    this.running.add(transaction);
-    try {
-      const result = await transaction.run(work, this.connections.acquire(transaction));
-      this.succeededAt = performance.now();
-      return result;
-    } catch (error) {
-      this.noteFailure(transaction, error);
-      throw error;
-    } finally {
-      this.running.delete(transaction);
-      const release = () => { this.connections.release(transaction); };
-      if (transaction.cleanedUp) void transaction.cleanedUp.then(release);
-      else release();
-    }
+    const result = await this.runUnconfirmed(transaction, work);
+    if (!this.driver.isInTest) await transaction.confirmation.confirm(this.askStatus);
+    return result;
   }
 
   /** Whether an abort can stop the first query. A user's adapter may hide its connection. */
@@ -137,6 +127,28 @@ export class Transactions<Tx> implements Adapter<Tx> {
     this.isClosed = true;
     for (const transaction of this.running) transaction.abort(new RunnerStopped());
   }
+
+  private async runUnconfirmed<T>(transaction: Transaction<Tx>, work: Work<Tx, T>): Promise<T> {
+    this.running.add(transaction);
+    try {
+      const result = await transaction.run(work, this.connections.acquire(transaction));
+      this.succeededAt = performance.now();
+      return result;
+    } catch (error) {
+      this.noteFailure(transaction, error);
+      throw error;
+    } finally {
+      this.running.delete(transaction);
+      const release = () => { this.connections.release(transaction); };
+      if (transaction.cleanedUp) void transaction.cleanedUp.then(release);
+      else release();
+    }
+  }
+
+  private readonly askStatus = (xid: string): Promise<TextRow> => {
+    const transaction = this.create();
+    return this.runUnconfirmed(transaction, (tx) => transaction.queryFirst(tx, STATUS, [xid]));
+  };
 
   private async runOwn<T>(work: Work<Tx, T>, open: Opening<Tx>): Promise<T> {
     if (this.isStandbyInDoubt) await this.awaitStandby();

@@ -3,7 +3,8 @@ import type { Published } from '../types.js';
 /** Work that cannot be rolled back. It runs after the commit, and is never repeated blindly. */
 export interface Effect {
   /**
-   * Any return means success, whatever the value, so throw an error that a library returns.
+   * It has failed if it throws, or returns an error, a value whose numeric status or statusCode is
+   * 400 or more, or a value whose member error is set. Any other return means success.
    *
    * It may throw RetryLater or InvalidMessage only if it certainly did not happen. Any other error
    * leaves the outcome unknown.
@@ -38,6 +39,6 @@ export interface OutboxMetrics {
   effects: Record<string, Counts>;
   /** How many of the published messages RabbitMQ had no queue for, with mandatory: false. */
   dropped: number;
-  /** For all processes, as of a few seconds ago. Null until then, and on an inbox older than 1.6. */
+  /** For all processes, as of a few seconds ago. Null until then. */
   oldestUnsentSeconds: number | null;
 }

@@ -14,7 +14,7 @@ function isOvertaken(error: unknown): boolean {
   return ['55000', 'P0002'].includes(sqlstate(error)) && !isFatal(error);
 }
 
-/** How this process has an outgoing message, on an inbox of 1.6 or later. */
+/** How this process has an outgoing message. */
 export interface Hold {
   id: string;
   /** The lease of this try is renewed. */
@@ -43,7 +43,7 @@ export class EffectRecord<Tx> {
   /** onCall() is told when one of the user's functions begins. */
   constructor(
     private readonly service: Service<Tx>, private readonly db: Database<Tx>, readonly id: string,
-    readonly leaseMs: number, private readonly hold: Hold | undefined, private readonly onCall: () => void,
+    readonly leaseMs: number, private readonly hold: Hold, private readonly onCall: () => void,
   ) {}
 
   /** Returns the outcome, or throws MessageGone and leaves no attempt open. */
@@ -51,10 +51,8 @@ export class EffectRecord<Tx> {
     const { db, id, hold } = this;
     const lease = interval(this.leaseMs);
     this.leasedAt = performance.now();
-    const rows = await (hold ? db.rows(this.checking(hold).begin, id, db.consumer, lease, ...lookupOf(hold))
-      : db.rows(db.sql.begin, id, db.consumer, null, lease, null));
-    const { outcome, attempt, hasMessage = true } =
-      rows[0] as { outcome: string; attempt: number | null; hasMessage?: boolean };
+    const rows = await db.rows(this.checking(hold).begin, id, db.consumer, lease, ...lookupOf(hold));
+    const { outcome, attempt, hasMessage } = rows[0] as { outcome: string; attempt: number | null; hasMessage: boolean };
     if (!hasMessage) throw new MessageGone();
     this.attempt = attempt;
     return outcome;
@@ -63,7 +61,6 @@ export class EffectRecord<Tx> {
   /** Once the provider has denied an earlier attempt. Throws if the record or the message has been taken away. */
   async resume(): Promise<void> {
     const { db, hold } = this;
-    if (!hold) return this.renew();
     const askedAt = performance.now();
     const hasMessage = await db.call<boolean>(
       this.checking(hold).resume, this.id, interval(this.leaseMs), ...lookupOf(hold), this.attempt);

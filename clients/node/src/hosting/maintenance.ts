@@ -28,12 +28,12 @@ export class Maintenance<Tx> {
   startIfPolling(): void {
     const { service } = this;
     if (!service.options.maintain || !service.deadlines.isPolling) return;
-    service.runLoop(() => service.deadlines.inCallersContext(async () => {
+    service.runLoop(async () => {
       for (;;) {
         await this.takeDueSteps(Infinity);
         await service.shutdown.pause(Math.max(0, this.dueAt - performance.now()));
       }
-    }));
+    });
   }
 
   /** For runDue(). No step may last beyond workEnd, so the next call may have to go on. */

@@ -2,7 +2,7 @@ import type { Effect } from '../destinations/types.js';
 import type { Options, Outgoing, Published } from '../types.js';
 
 export interface RelayOptions<M extends Outgoing = Published> extends Pick<Options<M>, 'publish' | 'logger'> {
-  /** The destinations that are performed instead of published. Any return of an effect means success. */
+  /** The destinations that are performed instead of published. */
   effects?: Record<string, Effect | Effect['perform']> | undefined;
   /** Where the inbox is. By default it is the one on the search path, or else the only one. */
   schema?: string | undefined;

@@ -58,9 +58,9 @@ async function storeWhole<Tx>(
   db: InboxDatabase<Tx>, message: Message, reason: string, fingerprint: Fingerprint, mayRetry: boolean,
 ): Promise<boolean | undefined> {
   try {
-    return await db.ifAvailable('idem_fail()', 'dead letters are not retried', () => db.call<boolean>(
+    return await db.call<boolean>(
       db.sqlFor(fingerprint).fail, keyOf(message), reason, bytesOf(message.body),
-      encodeIncoming(message), contentOf(message, fingerprint), mayRetry));
+      encodeIncoming(message), contentOf(message, fingerprint), mayRetry);
   } catch (error) {
     if (classify(error) !== 'invalid') throw error;
     return undefined;

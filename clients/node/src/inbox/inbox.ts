@@ -1,17 +1,17 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { reasonOf } from '../messages/error_text.js';
 import { UsageError, classify, requireFunction } from '../messages/errors.js';
 import { encodeOutgoing } from '../messages/headers.js';
 import { sharesClaim } from '../messages/values.js';
 import { send } from '../outbox/send.js';
-import { sweep } from '../outbox/sweep.js';
-import { trackHandlers } from '../runner/running_handlers.js';
+import { callingHandlers, trackHandlers } from '../runner/running_handlers.js';
 import type {
   ActOptions, Adapter, Body, Call, Handler, Headers, Letter, Message, Options, Position, Published,
   Result,
 } from '../types.js';
+import { retryDue, sweep } from './due_work.js';
 import { InboxDatabase } from './inbox_database.js';
 import { type Run, processRun } from './process.js';
-import { retryDue } from './retry_due.js';
 import { Due } from './run_due.js';
 import { act } from './side_effects.js';
 import { reported } from './verdicts.js';
@@ -33,8 +33,8 @@ export class Inbox<Tx> {
    * Calls the handler if the message is new, and commits its work with the claim. The verdict is:
    *
    * - ack for committed work or a duplicate.
-   * - dead, and never retried, for a mismatch, an invalid id, InvalidMessage, or an error of
-   *   SQLSTATE class 22 or 54.
+   * - dead, and never retried, for a mismatch, an invalid id, InvalidMessage, an error of SQLSTATE
+   *   class 22 or 54, a handler that ends its transaction and goes on, or an unconfirmed commit.
    * - retry, without a limit, for any other outcome or error of the claim, or RetryLater.
    * - retry for a transient error, such as a timeout, until retryForMs has passed. Each process
    *   measures that time in its memory, so it must not exit on this verdict. A stored copy becomes
@@ -75,14 +75,21 @@ export class Inbox<Tx> {
 
   /**
    * Performs a side effect outside the database, under a lease that a timer renews. The effect may
-   * throw RetryLater or InvalidMessage only if it certainly did not happen.
+   * throw RetryLater or InvalidMessage only if it certainly did not happen. It has also failed if it
+   * returns an error, a status of 400 or more, or a value whose member error is set.
+   *
+   * Inside a handler, it throws instead of returning any verdict but ack.
    */
   async act<M extends Message, T = unknown>(
     message: M, effect: (message: M) => T, options: ActOptions<Tx, M, Awaited<T>> = {},
   ): Promise<Result<Awaited<T>>> {
+    const handlers = callingHandlers();
     const [result] = await this.deliver(
-      'act', [message], async () => [await act(this.db, message, effect, options)]);
-    return result as Result<Awaited<T>>;
+      'act', [message], async () => [await act(this.db, message, effect, options, handlers)]) as [Result<Awaited<T>>];
+    if (handlers.length === 0 || result.verdict === 'ack') return result;
+    // The handler's own message would be acknowledged, and nothing would deliver this one again.
+    const why = result.error ? reasonOf(result.error) : String(result.outcome);
+    throw new Error(`act() has neither performed its side effect nor found it done (${why})`, { cause: result.error });
   }
 
   /**
@@ -95,7 +102,7 @@ export class Inbox<Tx> {
     return send(this.db, tx, cause, destination, body, encodeOutgoing(headers));
   }
 
-  /** Publishes and counts what has been unsent for that long. Throws if some fail. */
+  /** Publishes and counts what is due and has been unsent for that long, except for effects. Throws if some fail. */
   sweep(olderThanMs = 60_000): Promise<number> {
     return sweep(this.db, olderThanMs);
   }

@@ -2,10 +2,9 @@
 
 import { UsageError } from '../messages/errors.js';
 import { explain, log } from '../messages/log_text.js';
-import { sweep } from '../outbox/sweep.js';
 import type { Handler, Letter } from '../types.js';
+import { retryDue, sweep } from './due_work.js';
 import type { InboxDatabase } from './inbox_database.js';
-import { retryDue } from './retry_due.js';
 
 /** How long retries may delay a sweep. */
 const SWEEP_AFTER_MS = 5000;

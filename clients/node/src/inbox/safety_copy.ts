@@ -47,8 +47,7 @@ export async function keepForRetry<Tx>(
   try {
     for (const message of messages) {
       if (isPosition(message) || message.body == null) continue;
-      await db.ifAvailable('idem_receive()', 'only the broker keeps a message that it must retry',
-        () => keep(db, message, error, fingerprint));
+      await keep(db, message, error, fingerprint);
     }
   } catch {
     // The database is away, or the message is too large.

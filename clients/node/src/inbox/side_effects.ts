@@ -7,28 +7,29 @@ import { reasonOf } from '../messages/error_text.js';
 import {
   InvalidMessage, RetryLater, UsageError, asError, classify, requireFunction, throwIfNoVerdict,
 } from '../messages/errors.js';
-import { LogEvent } from '../messages/events.js';
+import { throwIfFailure } from '../messages/returned_failure.js';
 import { bytesOf, contentOf, keyOf, withFingerprint, withValue } from '../messages/values.js';
 import { trackSending } from '../outbox/send.js';
-import { callingHandler } from '../runner/running_handlers.js';
+import type { RunningHandler } from '../runner/running_handlers.js';
 import { repeating } from '../timers.js';
 import type { ActOptions, Message, Result } from '../types.js';
 import { deadLetter } from './dead_letters.js';
 import { failuresOf, isOverdue } from './failure_memory.js';
 import type { InboxDatabase } from './inbox_database.js';
 import { settle } from './process.js';
-import { claimFailed, retry } from './verdicts.js';
+import { retry } from './verdicts.js';
 
 interface Begun {
   outcome: string;
   attempt: number | null;
 }
 
-async function begin<Tx>(db: InboxDatabase<Tx>, message: Message, lease: string): Promise<Begun> {
+async function begin<Tx>(
+  db: InboxDatabase<Tx>, message: Message, lease: string, handlers: RunningHandler[],
+): Promise<Begun> {
   const id = keyOf(message);
-  const handler = callingHandler(db.consumer, id);
   // The same names may belong to another inbox, so the server is asked whether they are held.
-  const mayBeHeld = handler?.log.consumer === db.consumer && handler.id === id;
+  const mayBeHeld = handlers.some((each) => each.consumer === db.consumer && each.id === id);
   const rows = await withFingerprint(db.fingerprint, (fingerprint) => db.rows(db.sqlFor(fingerprint).begin,
     id, db.consumer, contentOf(message, fingerprint), lease, mayBeHeld ? '0' : db.maxWait));
   const begun = rows[0] as Begun;
@@ -36,13 +37,12 @@ async function begin<Tx>(db: InboxDatabase<Tx>, message: Message, lease: string)
     throw new UsageError('act() would wait for the claim of the handler that calls it. ' +
       "Send a message to one of the runner's effects instead.");
   }
-  handler?.log.writeOnce(LogEvent.ActInHandler);
   return begun;
 }
 
 export async function act<Tx, M extends Message, T>(
   db: InboxDatabase<Tx>, message: M, effect: (message: M) => T,
-  { wasDone, onDone, leaseMs = 60_000 }: ActOptions<Tx, M, Awaited<T>>,
+  { wasDone, onDone, leaseMs = 60_000 }: ActOptions<Tx, M, Awaited<T>>, handlers: RunningHandler[],
 ): Promise<Result> {
   if (!isDuration(leaseMs) || !leaseMs) throw new UsageError('leaseMs must be positive and finite');
   requireFunction('the effect', effect);
@@ -52,9 +52,9 @@ export async function act<Tx, M extends Message, T>(
   let key: string, outcome: string, attempt: number | null;
   try {
     key = keyOf(message);
-    ({ outcome, attempt } = await begin(db, message, lease));
+    ({ outcome, attempt } = await begin(db, message, lease, handlers));
   } catch (error) {
-    return classify(error) === 'invalid' ? deadLetter(db, message, asError(error)) : claimFailed(error);
+    return classify(error) === 'invalid' ? deadLetter(db, message, asError(error)) : retry(error);
   }
   let value: Awaited<T> | undefined;
 
@@ -72,7 +72,7 @@ export async function act<Tx, M extends Message, T>(
   /** Returns the error of a side effect that did not happen; throws if that is unknown. */
   async function perform(): Promise<Error | undefined> {
     try {
-      value = await effect(message);
+      value = throwIfFailure(await effect(message));
       return undefined;
     } catch (error) {
       if (error instanceof InvalidMessage || error instanceof RetryLater) return error;
@@ -132,7 +132,7 @@ export async function act<Tx, M extends Message, T>(
       const earlier = attempt - 1;
       const failure = await repeating(leaseMs / 3, renew, () => interrupted ? reconcile(earlier) : perform());
       if (failure) return await giveUp(failure);
-      await db.commit(complete, undefined, hasCommitted);
+      await db.commit(complete, { hasCommitted });
       outcome = 'claimed';
     }
   } catch (error) {

@@ -1,7 +1,7 @@
 // Makes verdicts visible: in the log, and to the observe option.
 
-import { UsageError, asError, sqlstate, throwIfNoVerdict } from '../messages/errors.js';
-import { NOT_INSTALLED, explain, log, notInstalled } from '../messages/log_text.js';
+import { UsageError, asError, throwIfNoVerdict } from '../messages/errors.js';
+import { explain, log } from '../messages/log_text.js';
 import { nameOf } from '../messages/values.js';
 import type { Call, Message, Position, Result } from '../types.js';
 import { forgetFailures } from './failure_memory.js';
@@ -10,12 +10,6 @@ import type { InboxDatabase } from './inbox_database.js';
 export function retry(error: unknown): Result {
   throwIfNoVerdict(error);
   return { verdict: 'retry', error: asError(error) };
-}
-
-export function claimFailed(thrown: unknown): Result {
-  const error = asError(thrown);
-  if (NOT_INSTALLED.includes(sqlstate(error))) notInstalled.add(error);
-  return retry(error);
 }
 
 /** Runs a job that returns one result for each message. */

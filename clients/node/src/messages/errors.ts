@@ -69,7 +69,15 @@ export class DatabaseUnavailable extends Error {
 
 /** Part of the handler's work may have taken effect. */
 export class TransactionEnded extends Error {
-  override message = 'the handler ended the transaction';
+  constructor(message = 'the handler ended the transaction', options?: ErrorOptions) {
+    super(message, options);
+  }
+}
+
+/** The adapter has reported a commit that has not happened. */
+export class CommitNotConfirmed extends Error {
+  override message = 'the server has not confirmed the commit; a hook of the database library may have ' +
+    'ignored an error or rolled back, or a transaction was left open';
 }
 
 /**

@@ -155,13 +155,8 @@ export function decodeHeaders(json: string | null): Headers {
   }) as Headers;
 }
 
-/**
- * The entries also become properties, because handlers written for version 1.3 expect a plain
- * object in a retry.
- */
 function fill(headers: Map<string, unknown> | globalThis.Headers, plain: Headers): Headers {
   for (const [name, value] of Object.entries<unknown>(plain)) {
-    if (!(name in headers)) Reflect.set(headers, name, value);
     try {
       headers.set(name, value as string);
     } catch {

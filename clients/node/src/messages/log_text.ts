@@ -4,14 +4,9 @@ import type { Logger } from '../types.js';
 import { describe, reasonOf } from './error_text.js';
 import { asError, causes, sqlstate } from './errors.js';
 
-export const NOT_INSTALLED = ['42883', '3F000'];
 const FORBIDDEN = '42501';
 
-/** Errors that say that the inbox was not found. The server's hint would mislead. */
-export const notInstalled = new WeakSet<Error>();
-
 function remedyFor(error: Error): string | undefined {
-  if (notInstalled.has(error)) return 'Install the inbox, or pass its schema.';
   const hint = causes(error).find((each) => typeof each.hint === 'string')?.hint;
   if (hint === undefined && sqlstate(error) === FORBIDDEN && reasonOf(error).includes('idem_')) {
     return 'Call idem_grant() for this role. On Citus, connect to the coordinator.';
@@ -39,11 +34,4 @@ export function log(
 /** For a library that does not work as its adapter expects. An adapter has no logger. */
 export function warnOfLibrary(text: string): void {
   process.emitWarning(`idem-inbox: ${text}`, { code: 'IDEM_INBOX_UNGUARDED' });
-}
-
-/** Not for the logger, because a program with one tenant works without start(), and may treat any line as a failure. */
-export function warnOfMissingStart(consumer: string): void {
-  process.emitWarning(`idem-inbox: the runner '${describe(consumer)}' was called before start(), so its retries and ` +
-    'received messages all run in the context of that first call. Call start() outside any request.',
-  { code: 'IDEM_INBOX_NOT_STARTED' });
 }

@@ -8,8 +8,8 @@ import type { Service } from '../hosting/service.js';
 import { inProducerSpan } from '../messages/tracing.js';
 import { settlesWithin, within } from '../timers.js';
 import { logFailure } from './failures.js';
-import { type Unsent, isMarkedAsEffect, outgoingOf } from './outgoing.js';
-import { confirmation } from './publish.js';
+import { type Unsent, outgoingOf } from './outgoing.js';
+import { confirmation } from './publisher.js';
 
 export class Destinations<Tx> {
   private readonly effects: Effects<Tx>;
@@ -21,15 +21,13 @@ export class Destinations<Tx> {
   /** Resolves once the broker has confirmed the message, which is then still to be deleted. */
   async publish(row: Unsent): Promise<void> {
     const { consumer, broker, options: { publish }, publishTimeoutMs } = this.service;
-    // The take of an older inbox returns even these.
-    if (isMarkedAsEffect(row)) throw new Error(`this process lacks the effect '${row.destination}'`);
     if (!publish) throw new Error(`the destination '${row.destination}' is no effect, and there is no publisher`);
     await inProducerSpan(consumer, outgoingOf(row), (message) => broker
       ? broker.publish(message) : within(publishTimeoutMs, 'publish', confirmation(publish(message))));
   }
 
   /** Resolves as Effects.perform() does. It has no time limit. */
-  async perform(row: Unsent, { effect, limit }: Definition, hold: Hold | undefined): Promise<boolean> {
+  async perform(row: Unsent, { effect, limit }: Definition, hold: Hold): Promise<boolean> {
     return await inProducerSpan(this.service.consumer, outgoingOf(row),
       (message) => this.effects.perform(effect, message, hold, () => limit?.noteCall(row)));
   }

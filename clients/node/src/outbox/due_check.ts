@@ -12,10 +12,9 @@ export class DueCheck<Tx> {
     private readonly service: Service<Tx>, private readonly db: Database<Tx>, private readonly olderThanMs: number,
   ) {}
 
-  /** Returns undefined if the database cannot tell. */
+  /** Returns undefined if the database does not answer. */
   async hasDue({ withLetters }: { withLetters: boolean }): Promise<boolean | undefined> {
-    const { db, service: { checksDue, effects, log, options, transactions } } = this;
-    if (!checksDue) return undefined;
+    const { db, service: { effects, log, options, transactions } } = this;
     try {
       return await transactions.readCommitted((tx) => db.value<boolean>(tx, db.sql.hasDue, db.consumer,
         withLetters, interval(this.olderThanMs), [...effects.keys()], options.publish != null));

@@ -7,7 +7,7 @@ import { reasonOf } from '../messages/error_text.js';
 import { delayInLoop } from '../messages/errors.js';
 import { LogEvent, type RunnerLog } from '../messages/events.js';
 import type { Unsent } from './outgoing.js';
-import { isInvalid } from './publish.js';
+import { isInvalid } from './publisher.js';
 
 interface Reporter {
   log: RunnerLog;

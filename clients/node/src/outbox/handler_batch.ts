@@ -19,18 +19,15 @@ export class HandlerBatch<Tx> {
   /** Confirmed, but not yet deleted. */
   private readonly confirmed: string[] = [];
 
-  private constructor(
-    private readonly db: Database<Tx>, rows: Unsent[], private readonly hasLeases: boolean,
-    private renewAt: number,
-  ) {
+  private constructor(private readonly db: Database<Tx>, rows: Unsent[], private renewAt: number) {
     this.left = new Set(rows);
   }
 
-  static async read<Tx>(db: Database<Tx>, id: string, hasLeases: boolean): Promise<HandlerBatch<Tx>> {
+  static async read<Tx>(db: Database<Tx>, id: string): Promise<HandlerBatch<Tx>> {
     const askedAt = performance.now();
     const rows = await db.rows<Unsent & { ageMs: number }>(db.sql.unsentOfClaim, id, db.consumer);
     const dueAt = askedAt - (rows[0]?.ageMs ?? 0) + LEFT_TO_HANDLER_MS;
-    const batch = new HandlerBatch(db, rows, hasLeases, dueAt - LEASE_MS);
+    const batch = new HandlerBatch(db, rows, dueAt - LEASE_MS);
     await batch.renewIfDue(); // after a slow handler, or for the duplicate after a crash
     return batch;
   }
@@ -42,8 +39,7 @@ export class HandlerBatch<Tx> {
   }
 
   /** A renewal finds the message by its id, but writes it and hides it from a redelivery. */
-  holdOf(row: Unsent): Hold | undefined {
-    if (!this.hasLeases) return undefined;
+  holdOf(row: Unsent): Hold {
     const attempt = this.left.size > SHORT_LIST ? handlersTry(row) : { id: row.id, try: NO_TRY };
     return { ...attempt, leaseMs: LEFT_TO_HANDLER_MS, claim: row.key };
   }
@@ -69,10 +65,10 @@ export class HandlerBatch<Tx> {
     this.confirmed.splice(0, ids.length);
   }
 
-  /** Makes the rest due at once, and returns whether there is any. On an older inbox, they must age. */
+  /** Makes the rest due at once, and returns whether there is any. */
   async handOver(): Promise<boolean> {
     const { db } = this;
-    if (this.left.size === 0 || !this.hasLeases) return false;
+    if (this.left.size === 0) return false;
     await db.rows(db.sql.unsentRelease, db.consumer, ...idsAndTries([...this.left].map(handlersTry)));
     return true;
   }
@@ -81,7 +77,7 @@ export class HandlerBatch<Tx> {
     const { db } = this;
     await db.commit(async (tx) => {
       const failed = JSON.stringify([{ ...handlersTry(row), ...failure }]);
-      if (this.hasLeases && await db.value(tx, db.sql.unsentReport, db.consumer, failed)) return;
+      if (await db.value(tx, db.sql.unsentReport, db.consumer, failed)) return;
       // It has failed or was taken before, and so is on the schedule already.
       await db.query(tx, db.sql.unsentFail, row.id, failure.reason, failure.retry);
     });
@@ -90,7 +86,7 @@ export class HandlerBatch<Tx> {
   private async renewIfDue(): Promise<void> {
     const { db } = this;
     const askedAt = performance.now();
-    if (askedAt < this.renewAt || !this.hasLeases) return;
+    if (askedAt < this.renewAt) return;
     const rows = [...this.left];
     const kept = await db.rows<{ id: string }>(
       db.sql.unsentRenew, db.consumer, ...idsAndTries(rows.map(handlersTry)), interval(LEASE_MS));

@@ -4,26 +4,19 @@ import type { Database } from '../database/database.js';
 import { sendQuery } from '../database/statements.js';
 import { idempotencyKeyOf } from '../destinations/effect_definitions.js';
 import type { Service } from '../hosting/service.js';
-import { UsageError } from '../messages/errors.js';
 import { bytesOf, keyOf, textOfId } from '../messages/values.js';
 import type { Body, GivenProperties, Headers, Message } from '../types.js';
 import { handlersTry, idsAndTries } from './leases.js';
-import { KEY_NEEDS_UPDATE, NAME_NEEDS_UPDATE, type Unsent, headersToStore } from './outgoing.js';
-import { type Sender, trackSending } from './send.js';
+import { type Unsent, headersToStore } from './outgoing.js';
+import { type Sender, idOfSent, trackSending } from './send.js';
 
 interface Parts<Tx> {
   service: Service<Tx>;
   db: Database<Tx>;
-  hasLeases: boolean;
 }
 
 export interface Sent extends Unsent {
   hasOrderingKey: boolean;
-}
-
-/** The inbox gives a named message a UUID of version 8. An older one ignores the name. */
-function isDerived(id: string): boolean {
-  return id.split('-')[2]?.startsWith('8') === true;
 }
 
 /**
@@ -42,45 +35,36 @@ export async function stillStored<Tx>(db: Database<Tx>, id: string, sent: Sent[]
 
 export class HandlerSender<Tx> {
   /** The handler may send through an Inbox too. */
-  private readonly unkeyed: Sender;
+  readonly state: Sender;
   private readonly sent: Sent[] = [];
   private sentToEffect: Map<string, number> | undefined;
   private isOpen = true;
 
   constructor(private readonly parts: Parts<Tx>, private readonly tx: Tx, private readonly cause: Message) {
-    this.unkeyed = trackSending(tx, parts.db.sql.prefix);
+    this.state = trackSending(tx, parts.db.sql.prefix);
   }
 
   readonly send = async (
     destination: string, body: Body, headers?: Headers, properties?: GivenProperties,
   ): Promise<string> => {
-    const { db, hasLeases, service: { effects, transactions } } = this.parts;
+    const { db, service: { effects, transactions } } = this.parts;
     const isEffect = effects.has(destination) || properties?.isEffect;
     const idName = textOfId(properties?.idName);
     const idempotencyKey = isEffect ? this.nextKey(destination, idName) : undefined;
     const json = headersToStore(destination, { headers, properties }, idempotencyKey);
     const [key, bytes] = [keyOf(this.cause), body === null ? null : bytesOf(body ?? '')];
     const hasOrderingKey = properties?.orderingKey != null;
-    this.unkeyed.hasSent ||= !hasOrderingKey;
-    // The inbox may have been updated since the start.
-    if (hasOrderingKey && !hasLeases && !await db.value(this.tx, db.sql.exists, `${db.sql.prefix}idem_enqueue`)) {
-      throw new UsageError(KEY_NEEDS_UPDATE);
-    }
+    this.state.hasSent ||= !hasOrderingKey;
     // After the handler's end, the connection may be another transaction's. Only the plain way refuses that.
     const adapter = this.isOpen ? transactions.frequent : transactions;
     const values = [key, db.consumer, destination, bytes, json];
-    const { rows } = await adapter.query(this.tx, sendQuery(db.sql.prefix), values);
-    const [{ value: id }] = rows as [{ value: string }];
-    if (idName !== undefined && !isDerived(id)) {
-      await db.query(this.tx, db.sql.sent, [id]); // the handler may catch the error, and commit
-      throw new UsageError(NAME_NEEDS_UPDATE);
-    }
+    const id = await idOfSent(adapter.query(this.tx, sendQuery(db.sql.prefix), values), this.state);
     this.sent.push({ id, destination, body: bytes, headers: json, key, hasOrderingKey });
     return id;
   };
 
   report(): { hasSentUnkeyed: boolean; sent: Sent[] } {
-    return { hasSentUnkeyed: this.unkeyed.hasSent, sent: this.sent };
+    return { hasSentUnkeyed: this.state.hasSent, sent: this.sent };
   }
 
   close(): void {

@@ -41,11 +41,6 @@ export interface Outcomes {
   failed: (Try & Failure)[];
 }
 
-export interface Store {
-  /** Records the outcomes, renews the leases that are to be kept, and returns the new ones. */
-  exchange(outcomes: Outcomes, held: Iterable<Lease>, takes: Take[]): Promise<Lease[]>;
-}
-
 export function noOutcomes(): Outcomes {
   return { confirmed: [], givenBack: [], failed: [] };
 }
@@ -68,7 +63,7 @@ const AGE_EVERY_MS = 5000;
 const START_WITHIN_MS = LEASE_MS - RENEW_EVERY_MS;
 const LOST = -Infinity;
 
-export class LeaseStore<Tx> implements Store {
+export class LeaseStore<Tx> {
   private measuredAt = -Infinity;
 
   constructor(
@@ -76,6 +71,7 @@ export class LeaseStore<Tx> implements Store {
     private readonly olderThanMs: number,
   ) {}
 
+  /** Records the outcomes, renews the leases that are to be kept, and returns the new ones. */
   async exchange(outcomes: Outcomes, held: Iterable<Lease>, takes: Take[]): Promise<Lease[]> {
     const { shutdown, transactions } = this.service;
     const now = performance.now();

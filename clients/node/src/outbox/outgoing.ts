@@ -3,14 +3,9 @@
 import { randomUUID } from 'node:crypto';
 import { UsageError } from '../messages/errors.js';
 import { decodeOutgoing, encodeOutgoing } from '../messages/headers.js';
-import { hiddenMembers } from '../messages/hidden_members.js';
 import { checkOutgoing, propertiesFromNote, propertiesToNote } from '../messages/properties.js';
 import { isValidName, textOfId } from '../messages/values.js';
-import type { Outgoing, Published, SendOptions } from '../types.js';
-
-const UPDATE = 'Run ALTER EXTENSION idem_inbox UPDATE, or install() for the portable edition.';
-export const KEY_NEEDS_UPDATE = `an ordering key needs an inbox of version 1.6 or later. ${UPDATE}`;
-export const NAME_NEEDS_UPDATE = `the property idName needs an inbox of version 1.9 or later. ${UPDATE}`;
+import type { Published, SendOptions } from '../types.js';
 
 export interface Unsent {
   id: string;
@@ -19,7 +14,6 @@ export interface Unsent {
   headers: string | null;
   /** Of the incoming message. */
   key: string;
-  stream?: string | null;
 }
 
 /** The members that only an outgoing message's note has. */
@@ -30,8 +24,6 @@ interface SendNote {
   /** The inbox derives the id from it, and does not store it. */
   id_name?: unknown;
 }
-
-const addMembers = hiddenMembers<Omit<Published, keyof Outgoing>>('properties', 'idempotencyKey');
 
 function checkedText(property: string, value: string | number | bigint, nullMeans: string): string | undefined {
   const text = textOfId(value);
@@ -59,8 +51,8 @@ export function outgoingOf({ id, destination, body, headers: json }: Unsent): Pu
   const { ordering_key: orderingKey, idempotency_key: mark } = Object(note) as SendNote;
   const properties = propertiesFromNote(note);
   if (typeof orderingKey === 'string') properties.orderingKey = orderingKey;
-  return addMembers({ id, destination, body: body && Buffer.from(body), headers } as Outgoing,
-    { properties, idempotencyKey: isValidName(mark) ? mark as string : id });
+  const idempotencyKey = isValidName(mark) ? mark as string : id;
+  return { id, destination, body: body && Buffer.from(body), headers, properties, idempotencyKey } as Published;
 }
 
 export function isMarkedAsEffect({ headers }: Unsent): boolean {

@@ -96,11 +96,11 @@ export class Relay<Tx = unknown> {
 
   private async connect(step: Step): Promise<Dispatcher<Tx>> {
     const service = this.relayService;
-    const installation = await step(() => service.requireInbox(), { mayRefuse: true });
+    const installation = await step(() => service.findInbox(), { mayRefuse: true });
     const db = new Database(service.transactions, this.sender, service.options);
-    await step(() => checkInbox(db, installation, { publishes: true }));
+    await step(() => checkInbox(db, installation));
     const dispatcher = new Dispatcher(service, new Destinations(service),
-      { isRelay: true, hasLeases: installation.leases, olderThanMs: 0, pollMs: POLL_MS });
+      { isRelay: true, olderThanMs: 0, pollMs: POLL_MS });
     service.runLoop(() => dispatcher.run());
     this.relayMaintenance.startIfPolling();
     return dispatcher;

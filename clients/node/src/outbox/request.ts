@@ -3,22 +3,18 @@
 // A first statement finds the inbox, and lets the second tell whether both are in one transaction.
 // It is left out if the connection is known to be in a transaction, and has found the inbox before.
 
-import { randomUUID } from 'node:crypto';
-import { type Found, INBOXES, chooseInbox } from '../database/installation.js';
+import { INBOXES, type Installation, chooseInbox } from '../database/installation.js';
 import { type KnownInboxes, knownInboxes } from '../database/known_inboxes.js';
 import { prefixOf } from '../database/statements.js';
 import { UsageError } from '../messages/errors.js';
 import { bytesOf, isValidName } from '../messages/values.js';
-import type { Adapter, Send, SendOptions } from '../types.js';
-import { KEY_NEEDS_UPDATE, headersToStore } from './outgoing.js';
+import type { Adapter, Send } from '../types.js';
+import { headersToStore } from './outgoing.js';
 
 type Run = (text: string, ...values: unknown[]) => Promise<string | undefined>;
-type Located = Found & { xid: string; enqueues: boolean };
+type Located = Installation & { xid: string };
 
-const LOCATE = `SELECT *, pg_current_xact_id()::text AS xid,
-    EXISTS (SELECT FROM pg_proc WHERE proname = 'idem_enqueue' AND has_function_privilege(oid, 'EXECUTE')
-              AND pronamespace = to_regnamespace(quote_ident(schema))) AS enqueues
-  FROM (${INBOXES}) inboxes`;
+const LOCATE = `SELECT *, pg_current_xact_id()::text AS xid FROM (${INBOXES}) inboxes`;
 
 const NO_TRANSACTION =
   'send() needs an open transaction, so that the message commits with your changes';
@@ -32,17 +28,6 @@ function enqueue(prefix: string): string {
   return `SELECT ${prefix}idem_enqueue($1::text, $2::text, $3::bytea, $4::text::jsonb)::text AS id`;
 }
 
-/** Before 1.6, every message belongs to a claim. This makes one with a fresh id, and completes it alone. */
-function claimAndSend(prefix: string): string {
-  return `WITH claim AS MATERIALIZED (
-      SELECT ${prefix}idem_claim($6::text, $1::text) WHERE ${SAME_TRANSACTION}
-    ), sent AS MATERIALIZED (
-      SELECT ${prefix}idem_send($2::text, $3::bytea, $4::text::jsonb, $6::text, $1::text) AS id
-      FROM claim
-    )
-    SELECT id::text, ${prefix}idem_complete($6::text, $1::text) FROM sent`;
-}
-
 /** Returns undefined if the inbox has to be looked for after all. */
 function sendToKnown(run: Run, prefix: string, schema: string | undefined): Promise<string | undefined> {
   if (schema !== undefined) return run(enqueue(prefix));
@@ -50,16 +35,14 @@ function sendToKnown(run: Run, prefix: string, schema: string | undefined): Prom
 }
 
 async function sendToFound(
-  run: Run, inboxes: Located[], { schema, properties }: SendOptions, known: KnownInboxes | undefined,
+  run: Run, inboxes: Located[], schema: string | undefined, known: KnownInboxes | undefined,
 ): Promise<string> {
-  const { enqueues, xid, ...inbox } = chooseInbox(inboxes, schema);
+  const { xid, ...inbox } = chooseInbox(inboxes, schema);
   const prefix = prefixOf(inbox.schema);
-  if (!enqueues && properties?.orderingKey != null) throw new UsageError(KEY_NEEDS_UPDATE);
-  const id = await (enqueues
-    ? run(`${enqueue(prefix)} WHERE ${SAME_TRANSACTION}`, xid) : run(claimAndSend(prefix), xid, randomUUID()));
+  const id = await run(`${enqueue(prefix)} WHERE ${SAME_TRANSACTION}`, xid);
   if (id === undefined) throw new UsageError(NO_TRANSACTION);
   // Among several inboxes, each request's search path decides.
-  if (enqueues && (schema !== undefined || inboxes.length === 1)) known?.set(schema, prefix);
+  if (schema !== undefined || inboxes.length === 1) known?.set(schema, prefix);
   return id;
 }
 
@@ -94,6 +77,6 @@ export function sendWith<Tx>(
         return id;
       }
     }
-    return sendToFound(run, (await query(tx, LOCATE, [])).rows as Located[], options, known);
+    return sendToFound(run, (await query(tx, LOCATE, [[]])).rows as Located[], options.schema, known);
   };
 }

@@ -4,6 +4,7 @@ import { createHash } from 'node:crypto';
 import type { Database } from '../database/database.js';
 import type { Limits } from '../database/limits.js';
 import type { FirstStatement, Parameter, TextRow } from '../database/pg_first_query.js';
+import { XID } from '../database/statements.js';
 import type { Transaction } from '../database/transaction.js';
 import { JSONB_LIMIT, isTooLargeToRetry } from '../messages/sizes.js';
 import { contentOf, keyOf } from '../messages/values.js';
@@ -40,8 +41,7 @@ export class Claims<Tx> {
     const known = this.statements.get(call);
     if (known?.limits === limits) return known;
 
-    const text = `SELECT ${this.db.sql.prefix}${call}::text AS value, pg_backend_pid() AS pid,
-      pg_current_xact_id_if_assigned()::text AS xid${limits}`;
+    const text = `SELECT ${this.db.sql.prefix}${call}::text AS value, pg_backend_pid() AS pid, ${XID}${limits}`;
     const statement = { text, columns: ['value', 'pid', 'xid'], isFrequent: true, limits };
     this.statements.set(call, statement);
     return statement;

@@ -1,6 +1,5 @@
 // Decides when a source's message runs, and whether it is stored first.
 
-import { requireKeys } from '../database/installation.js';
 import { notesOf, withNotes } from '../messages/headers.js';
 import { keyOf } from '../messages/values.js';
 import { UNKEYED } from '../order/catch_up.js';
@@ -52,7 +51,6 @@ export class Deliveries<Tx> {
 
   receive(task: Task): Promise<Result> {
     const { letters, observer } = this.parts;
-    if (task.key !== null) requireKeys(letters.installation);
     return observer.around(task, async () => {
       const fate = await letters.receiveWithoutSlot(task);
       if (fate === 'refused') return this.inSlot(task, () => this.run(task));
@@ -61,11 +59,10 @@ export class Deliveries<Tx> {
     });
   }
 
-  private admit({ key, giveUpAt }: Task): void {
+  private admit({ giveUpAt }: Task): void {
     this.parts.service.shutdown.throwIfBegun();
     const refusal = this.parts.service.refusalAfter(giveUpAt); // it may have waited in its lane
     if (refusal) throw refusal;
-    if (key !== null) requireKeys(this.parts.letters.installation);
   }
 
   private async run(task: Task): Promise<Result> {

@@ -1,7 +1,6 @@
 // The message as a runner's handler sees it.
 
 import { decodeIncoming, notesOf } from '../messages/headers.js';
-import { hiddenMembers } from '../messages/hidden_members.js';
 import { propertiesFromNote } from '../messages/properties.js';
 import { keyOf } from '../messages/values.js';
 import type { Consumed, Delivery, Task } from './types.js';
@@ -16,17 +15,11 @@ const SIGNAL: PropertyDescriptor = {
   configurable: true,
 };
 
-const addMembers = hiddenMembers<Omit<Consumed, keyof Delivery>>('properties', 'key');
-
 export function deliveryOf(task: Task, controller: AbortController, send: Delivery['send']): Consumed {
   const { body, headers } = decodeIncoming(task.bytes, task.headers);
   const tryNumber = (task.letter?.failures ?? 0) + 1;
-  const delivery = { id: keyOf(task.message), body, headers, tryNumber, send };
-  Object.defineProperty(delivery, CONTROLLER, { value: controller });
-  Object.defineProperty(delivery, 'signal', SIGNAL);
   const properties = propertiesFromNote(notesOf(task.headers).properties);
-  const consumed = addMembers(delivery as Delivery, { properties, key: task.key });
-  // Assigning makes it an ordinary member, which copies keep.
-  if (task.key !== null) consumed.key = task.key;
-  return consumed;
+  const delivery = { id: keyOf(task.message), body, headers, tryNumber, send, properties, key: task.key };
+  Object.defineProperty(delivery, CONTROLLER, { value: controller });
+  return Object.defineProperty(delivery, 'signal', SIGNAL) as Consumed;
 }

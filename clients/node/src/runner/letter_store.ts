@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Database } from '../database/database.js';
 import { type Installation, checkInbox } from '../database/installation.js';
-import { type Stored, bodyOrPark, storeAsSubstitute, storeIfNew } from '../database/parking.js';
+import { storeAsSubstitute, storeIfNew } from '../database/parking.js';
 import { awaitStandbyAtCommit } from '../database/standby.js';
 import { interval } from '../database/statements.js';
 import type { Transactions } from '../database/transactions.js';
@@ -31,7 +31,11 @@ export function resultOf(fate: Fate): Result {
   return { verdict: 'ack', outcome: fate === 'processed' ? 'duplicate' : 'received' };
 }
 
-export interface Taken extends Stored {
+export interface Taken {
+  id: string;
+  body: Uint8Array | null;
+  headers: string | null;
+  reason: string | null;
   failures: number;
   last: boolean;
   /** False if the previous try ended without a word, presumably with the process. */
@@ -46,7 +50,7 @@ export function isRefusal(error: unknown): boolean {
 export class LetterStore<Tx> {
   constructor(
     private readonly db: Database<Tx>, private readonly transactions: Transactions<Tx>,
-    readonly installation: Installation, private readonly awaitsStandby: boolean,
+    private readonly installation: Installation, private readonly awaitsStandby: boolean,
   ) {}
 
   /** Throws unless the inbox takes messages. */
@@ -123,16 +127,16 @@ export class LetterStore<Tx> {
   }
 
   /** Leases due letters, of which at most maxSuspects may have killed a process. */
-  take(howMany: number, maxSuspects: number): Promise<Taken[]> {
-    const { db, transactions: { limits } } = this;
-    return db.rows(db.sql.retryTake, db.consumer, howMany, interval(limits.leaseMs), maxSuspects);
+  take(howMany: number, maxSuspects: number, leaseMs = this.transactions.limits.leaseMs): Promise<Taken[]> {
+    const { db } = this;
+    return db.rows(db.sql.retryTake, db.consumer, howMany, interval(leaseMs), maxSuspects);
   }
 
-  /** Returns undefined for a letter that cannot be retried, and parks it. */
-  async open(taken: Taken): Promise<Task | undefined> {
-    const { id, headers, failures, last } = taken;
-    const bytes = await bodyOrPark(this.db, taken);
-    if (!bytes) return undefined;
+  /** Returns undefined for a letter that cannot be retried. */
+  open({ id, body, headers, failures, last }: Taken): Task | undefined {
+    // Under a substitute id, work that was done under the real one could be repeated.
+    if (!body || id.startsWith('substitute:')) return undefined;
+    const bytes = Buffer.from(body);
     const message = { id, ...decodeIncoming(bytes, headers) };
     return { message, bytes, headers, key: notesOf(headers).key, letter: { failures, isLast: last } };
   }

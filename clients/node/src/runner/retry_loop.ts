@@ -10,6 +10,7 @@ import { unsampled } from '../messages/tracing.js';
 import type { CatchUp } from '../order/catch_up.js';
 import type { Pacing } from '../order/pacing.js';
 import { pause, settlesWithin } from '../timers.js';
+import type { Result } from '../types.js';
 import type { Finders } from './finders.js';
 import type { LetterStore, Taken } from './letter_store.js';
 import type { Observer } from './observer.js';
@@ -24,6 +25,8 @@ const SLOW_TAKE_MS = 5000;
 const HEAD_START_MS = 3000;
 /** After so many tries in a row that never ended, the inbox parks a letter as it is taken again. */
 const MAX_UNREPORTED_TRIES = 4;
+/** A try may outlast it, because its claim locks the letter. */
+const UNLIMITED_TRY_LEASE_MS = 60_000;
 
 export interface RetryParts<Tx> {
   service: Service<Tx>;
@@ -77,6 +80,21 @@ export class RetryLoop<Tx> implements Loop {
     slots.pauseRetries(0);
   }
 
+  /**
+   * For an Inbox, in place of run(). Takes one letter at a time, so that one that kills the process
+   * or takes long costs the others nothing. Returns how many the handler has processed.
+   */
+  async runSome(limit: number, onLetter?: (id: string) => void): Promise<number> {
+    let processed = 0;
+    for (let taken = 0; taken < limit; taken++) {
+      const [letter] = await unsampled(() => this.parts.letters.take(1, 1, UNLIMITED_TRY_LEASE_MS));
+      if (!letter) break;
+      onLetter?.(letter.id);
+      if ((await this.tryLetter(letter, -Infinity))?.outcome === 'claimed') processed++;
+    }
+    return processed;
+  }
+
   /** Returns how many there were. */
   private async startDueLetters(): Promise<number> {
     const { slots, service: { deadlines } } = this.parts;
@@ -117,24 +135,12 @@ export class RetryLoop<Tx> implements Loop {
 
   /** Never rejects. */
   private async start(letter: Taken): Promise<void> {
-    const { slots, catchUp, pacing, service: { deadlines, shutdown, log } } = this.parts;
+    const { slots, catchUp, pacing, service: { deadlines } } = this.parts;
     const { id, reported } = letter;
-    if (!reported) {
-      this.isSuspectRunning = true;
-      // Before the try and without counting, because the process may not survive it.
-      log.writeAlways(LogEvent.SuspectedOfCrash, id);
-      if (letter.last || letter.failures >= MAX_UNREPORTED_TRIES) log.writeAlways(LogEvent.MayBeParked, id);
-    }
+    if (!reported) this.isSuspectRunning = true;
     const { key } = notesOf(letter.headers);
     const endTry = key === null ? undefined : pacing.beginTry(key, id);
-    let hasSucceeded = false;
-    try {
-      hasSucceeded = await shutdown.track(
-        () => wasParkedWithoutId(letter) ? this.storeUnderRealId(letter) : this.retry(letter));
-    } catch (error) {
-      // The letter is due again when its lease ends.
-      if (!(error instanceof RunnerStopped)) log.write(LogEvent.RetryFailed, { id, error });
-    }
+    const hasSucceeded = (await this.tryLetter(letter, deadlines.latest))?.verdict === 'ack';
     endTry?.(hasSucceeded);
     catchUp.letterEnded(letter, hasSucceeded);
     slots.releaseRetries(1);
@@ -145,25 +151,46 @@ export class RetryLoop<Tx> implements Loop {
     if (hasSucceeded || !reported || !deadlines.isPolling) this.wake();
   }
 
-  /** Returns whether the letter is now closed. */
-  private async retry(letter: Taken): Promise<boolean> {
+  /** Never rejects. The verdict is ack if the letter is now closed. */
+  private async tryLetter(letter: Taken, giveUpAt: number): Promise<Result | undefined> {
+    const { shutdown, log } = this.parts.service;
+    const { id } = letter;
+    if (!letter.reported) {
+      // Before the try and without counting, because the process may not survive it.
+      log.writeAlways(LogEvent.SuspectedOfCrash, id);
+      if (letter.last || letter.failures >= MAX_UNREPORTED_TRIES) log.writeAlways(LogEvent.MayBeParked, id);
+    }
+    try {
+      return await shutdown.track(
+        () => wasParkedWithoutId(letter) ? this.storeUnderRealId(letter) : this.retry(letter, giveUpAt));
+    } catch (error) {
+      // The letter is due again when its lease ends.
+      if (!(error instanceof RunnerStopped)) log.write(LogEvent.RetryFailed, { id, error });
+      return undefined;
+    }
+  }
+
+  private async retry(letter: Taken, giveUpAt: number): Promise<Result | undefined> {
     const { letters, tries, observer, service } = this.parts;
-    const giveUpAt = service.deadlines.latest;
-    const task = await letters.open(letter);
-    if (!task) return false;
+    const task = letters.open(letter);
+    if (!task) {
+      await letters.parkAgain(letter);
+      service.log.write(LogEvent.ParkedIncomplete, { id: letter.id });
+      return undefined;
+    }
     task.giveUpAt = giveUpAt;
     try {
-      return (await observer.around(task, () => tries.run(task))).verdict === 'ack';
+      return await observer.around(task, () => tries.run(task));
     } catch (error) {
       if (!(error instanceof RunnerStopped)) throw error;
       // Otherwise it would wait for its lease to end, and be suspected of a crash.
       await letters.postpone(letter.id, 0);
-      return false;
+      return undefined;
     }
   }
 
-  /** Returns whether the substitute is now closed. After a crash, storing it again is harmless. */
-  private async storeUnderRealId(substitute: Taken): Promise<boolean> {
+  /** After a crash, storing it again is harmless. */
+  private async storeUnderRealId(substitute: Taken): Promise<Result | undefined> {
     const { letters, finders, tries, service } = this.parts;
     const { id, body, headers } = substitute;
     const task = body && finders.identify(Buffer.from(body), headers);
@@ -172,9 +199,9 @@ export class RetryLoop<Tx> implements Loop {
     } else if (!task || await service.throughOutages(() => letters.receive(task)) === 'refused') {
       await letters.parkAgain(substitute);
       service.log.write(LogEvent.ParkedWithoutId, { id });
-      return false;
+      return undefined;
     }
     await letters.settle(id);
-    return true;
+    return { verdict: 'ack' };
   }
 }

@@ -1,5 +1,4 @@
 import { Database } from '../database/database.js';
-import { type Installation, requireKeys } from '../database/installation.js';
 import { readStandbyAccess } from '../database/standby.js';
 import type { OutboxMetrics } from '../destinations/types.js';
 import { Maintenance } from '../hosting/maintenance.js';
@@ -11,20 +10,10 @@ import { Startup, type Step } from '../hosting/startup.js';
 import type { StartOptions, Status } from '../hosting/types.js';
 import { DatabaseUnavailable, RunnerStopped, UsageError, requireFunction } from '../messages/errors.js';
 import { LogEvent } from '../messages/events.js';
-import { warnOfMissingStart } from '../messages/log_text.js';
-import { CatchUp } from '../order/catch_up.js';
 import { Lanes } from '../order/lanes.js';
-import { Pacing } from '../order/pacing.js';
-import { HandlerOutbox } from '../outbox/handler_outbox.js';
 import type { Adapter, Handler, Logger, Message, Published } from '../types.js';
-import { Claims } from './claims.js';
-import { Deliveries } from './deliveries.js';
-import { Finders, parkingLane } from './finders.js';
-import { LetterStore } from './letter_store.js';
-import { Observer } from './observer.js';
-import { RetryLoop } from './retry_loop.js';
-import { Slots } from './slots.js';
-import { Tries } from './tries.js';
+import { parkingLane } from './finders.js';
+import { type Parts, type Scheduling, assemble, createScheduling } from './parts.js';
 import type { Consumed, Envelope, Incoming, RunnerOptions, TryResult } from './types.js';
 
 export const DEFAULT_SLOTS = 10;
@@ -50,15 +39,6 @@ async function mayAwaitStandby<Tx>(service: Service<Tx>, step: Step): Promise<bo
   return mayAwait;
 }
 
-/** The parts that need to know where the inbox is. */
-interface Started<Tx> {
-  letters: LetterStore<Tx>;
-  outbox: HandlerOutbox<Tx>;
-  tries: Tries<Tx>;
-  retryLoop: RetryLoop<Tx>;
-  deliveries: Deliveries<Tx>;
-}
-
 /**
  * Runs a handler for each message, and retries it from the database if it fails. Tx is the
  * transaction that the handler gets, and B the type of the bodies.
@@ -70,14 +50,11 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
   readonly publishTimeoutMs: number;
   // The private names are unusual ones, so that they do not collide with those of a subclass.
   private readonly runnerService: Service<Tx>;
-  private readonly runnerStartup: Startup<Tx, Started<Tx>>;
-  private readonly scheduler: Slots;
+  private readonly runnerStartup: Startup<Tx, Parts<Tx>>;
+  private readonly runnerScheduling: Scheduling;
   private readonly runnerMaintenance: Maintenance<Tx>;
-  private readonly messageFinders: Finders;
   private readonly keyLanes = new Lanes();
-  private readonly laneCatchUp: CatchUp;
-  private readonly linePacing: Pacing;
-  private areKeysRequired: boolean;
+  private readonly createTestService: () => Service<Tx>;
   private startsInBackground = false;
 
   constructor(
@@ -93,20 +70,15 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
     if (!service.deadlines.isPolling) markAsNotPolling(this);
     this.logger = service.log.logger;
     this.publishTimeoutMs = service.publishTimeoutMs;
-    this.scheduler = new Slots(slots);
-    this.runnerMaintenance = new Maintenance(service, (step) => this.scheduler.forDelivery(step));
-    service.onStandstill = () => { this.scheduler.turnAwayDeliveries((giveUpAt) => service.refusalAfter(giveUpAt)); };
-    this.messageFinders = new Finders(options, service.log);
-    // No delivery may wait for a retry loop that is not running.
-    const loopHasEnded = service.deadlines.isPolling ? service.shutdown.signal : AbortSignal.abort();
-    this.laneCatchUp = new CatchUp(slots === 1, loopHasEnded);
-    this.linePacing = new Pacing(loopHasEnded);
-    this.areKeysRequired = options.findKey != null;
+    const scheduling = this.runnerScheduling = createScheduling(service, options);
+    this.runnerMaintenance = new Maintenance(service, (step) => scheduling.slots.forDelivery(step));
+    service.onStandstill = () => { scheduling.slots.turnAwayDeliveries((giveUpAt) => service.refusalAfter(giveUpAt)); };
+    this.createTestService = () => new Service(adapter, consumer, options, { slots, connections: 1, isInTest: true });
   }
 
   /** How many handlers run at once. */
   get slots(): number {
-    return this.scheduler.size;
+    return this.runnerScheduling.slots.size;
   }
 
   /** Answers a probe, without any I/O. */
@@ -139,9 +111,9 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
     this.runnerService.health.sourceIsReady(source);
   }
 
-  /** For a source whose messages have keys. Makes start() and ready() refuse an inbox before 1.5. */
+  /** @deprecated It does nothing, because every supported inbox has message keys. */
   requireKeys(): void {
-    this.areKeysRequired = true;
+    // Sources that were written for 1.16 call it.
   }
 
   /**
@@ -158,15 +130,13 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
       this.runnerStartup.beginInBackground();
       this.startsInBackground = this.runnerService.deadlines.isPolling;
     } else {
-      const { letters } = await this.runnerStartup.parts();
-      if (this.areKeysRequired) requireKeys(letters.installation);
+      await this.runnerStartup.parts();
     }
   }
 
   /** Waits until a claim would work again. Call it before resubscribing. */
   ready(): Promise<void> {
-    return this.accept(null, (started) =>
-      this.waitUntilClaimable(started, (job) => this.runnerService.throughOutages(job)));
+    return this.accept(null, ({ letters }) => this.runnerService.throughOutages(() => letters.check()));
   }
 
   /**
@@ -179,9 +149,9 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
   handle(message: Incoming, envelope: Envelope | undefined): Promise<void>;
   handle(message: Incoming): Promise<void>;
   async handle(message: Incoming, envelope: Envelope = {}): Promise<void> {
-    const task = this.messageFinders.taskOf(message, envelope);
+    const task = this.runnerScheduling.finders.taskOf(message, envelope);
     task.giveUpAt = this.runnerService.timeToGiveUp();
-    await this.accept(this.laneCatchUp.laneOf(task.key) ?? parkingLane(task), ({ deliveries }, leaveLane) =>
+    await this.accept(this.runnerScheduling.catchUp.laneOf(task.key) ?? parkingLane(task), ({ deliveries }, leaveLane) =>
       message.redelivered ? deliveries.handleRedelivered(task) : deliveries.handleFresh(task, leaveLane));
   }
 
@@ -201,11 +171,11 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
     // The start that consume() or relay() has begun would wait through an outage.
     const failsAtOutage = isHosted(this) && !health.hasStarted;
     if (failsAtOutage && health.outage !== undefined) throw new DatabaseUnavailable(health.outage);
-    const task = this.messageFinders.taskOf(message, envelope);
+    const task = this.runnerScheduling.finders.taskOf(message, envelope);
     task.giveUpAt = this.runnerService.timeToGiveUp();
     const store = () => this.accept(task.key ?? parkingLane(task), ({ deliveries }) => deliveries.receive(task),
       failsAtOutage ? this.runnerStartup.partsUnlessAway() : undefined);
-    await (task.key === null ? store() : this.linePacing.hurrying(task.key, store));
+    await (task.key === null ? store() : this.runnerScheduling.pacing.hurrying(task.key, store));
   }
 
   /**
@@ -227,63 +197,37 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
    * needs no start(), and neither stores a letter nor publishes anything.
    */
   async tryOnce(message: Message, envelope?: Envelope): Promise<TryResult> {
-    const task = this.messageFinders.taskOf(message, envelope);
-    const installation = await this.runnerService.findInbox();
-    if (task.key !== null) requireKeys(installation);
-    return this.assembleParts(installation, { awaitsStandby: false }).tries.runForTest(task);
+    const task = this.runnerScheduling.finders.taskOf(message, envelope);
+    const service = this.createTestService();
+    return assemble(service, await service.findInbox(), this.handler as Handler<Tx, Consumed>).tries.runForTest(task);
   }
 
   /** Lets running handlers finish within the grace period, and then ends their transactions. */
   stop(): Promise<void> {
-    this.scheduler.turnAwayDeliveries(() => new RunnerStopped());
+    this.runnerScheduling.slots.turnAwayDeliveries(() => new RunnerStopped());
     return this.runnerService.stop();
   }
 
   /** Joins the lane before it waits for anything. */
   private async accept(
-    lane: string | null, job: (started: Started<Tx>, leaveLane?: () => void) => Promise<unknown>,
+    lane: string | null, job: (started: Parts<Tx>, leaveLane?: () => void) => Promise<unknown>,
     starting = this.runnerStartup.parts(),
   ): Promise<void> {
     const run = (leaveLane?: () => void) => starting.then((started) => job(started, leaveLane));
     await this.runnerService.shutdown.track(() => lane === null ? run() : this.keyLanes.run(lane, run));
   }
 
-  private async connect(step: Step): Promise<Started<Tx>> {
+  private async connect(step: Step): Promise<Parts<Tx>> {
     const service = this.runnerService;
-    const installation = await step(() => service.requireInbox(), { mayRefuse: true });
+    const installation = await step(() => service.findInbox(), { mayRefuse: true });
     const awaitsStandby = installation.portable && await mayAwaitStandby(service, step);
-    const started = this.assembleParts(installation, { awaitsStandby });
-    await this.waitUntilClaimable(started, step);
-    if (service.deadlines.lacksStart) warnOfMissingStart(this.consumer);
+    const handler = this.handler as Handler<Tx, Consumed>;
+    const started = assemble(service, installation, handler, { scheduling: this.runnerScheduling, awaitsStandby });
+    await step(() => started.letters.check());
     service.runLoop(() => started.retryLoop.run());
     service.runLoop(() => started.outbox.dispatcher.run());
     this.runnerMaintenance.startIfPolling();
     checkForRivals(service, installation, this.handler);
     return started;
-  }
-
-  private async waitUntilClaimable({ letters }: Started<Tx>, step: Step): Promise<void> {
-    if (this.areKeysRequired) requireKeys(letters.installation);
-    await step(() => letters.check());
-  }
-
-  private assembleParts(
-    installation: Installation, { awaitsStandby }: { awaitsStandby: boolean },
-  ): Started<Tx> {
-    const service = this.runnerService;
-    const { transactions, options, log } = service;
-    const db = new Database(transactions, this.consumer, options);
-    const letters = new LetterStore(db, transactions, installation, awaitsStandby);
-    const outbox = new HandlerOutbox(service, installation);
-    const tries = new Tries({
-      service, db, claims: new Claims(db, transactions.limits),
-      handler: this.handler as Handler<Tx, Consumed>, awaitsStandby, hasLeases: installation.leases,
-    }, letters, outbox);
-    const parts = {
-      service, letters, tries, observer: new Observer(options, log),
-      slots: this.scheduler, catchUp: this.laneCatchUp, pacing: this.linePacing, finders: this.messageFinders,
-    };
-    const retryLoop = new RetryLoop(parts);
-    return { letters, outbox, tries, retryLoop, deliveries: new Deliveries(parts, retryLoop, outbox) };
   }
 }

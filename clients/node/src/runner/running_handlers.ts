@@ -1,15 +1,13 @@
-// Tells act() whether a runner's handler is calling it.
+// Tells act() whether a handler is calling it.
 //
 // Before Node.js 24, an AsyncLocalStorage slows down every promise of the process. So handlers run
-// in one only once the program has made an Inbox. Those that began earlier are recognized by their
-// consumer and id.
+// in one only once the program has made an Inbox. While one that began earlier is running, any
+// call may be its.
 
 import { AsyncLocalStorage } from 'node:async_hooks';
-import type { RunnerLog } from '../messages/events.js';
 
 export interface RunningHandler {
-  /** Also has the consumer's name. */
-  log: RunnerLog;
+  consumer: string;
   id: string;
 }
 
@@ -31,10 +29,9 @@ export async function runAsHandler<T>(handler: RunningHandler, job: () => Promis
   }
 }
 
-/** Takes the consumer and id that act() was called for. */
-export function callingHandler(consumer: string, id: string): RunningHandler | undefined {
+/** Returns the handlers that the caller may belong to. */
+export function callingHandlers(): RunningHandler[] {
   const current = context?.getStore();
   // A timer that a handler has set keeps the context after the handler's end.
-  if (current && inContext.has(current)) return current;
-  return [...withoutContext].find((each) => each.log.consumer === consumer && each.id === id);
+  return current && inContext.has(current) ? [current] : [...withoutContext];
 }

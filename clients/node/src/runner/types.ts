@@ -47,7 +47,7 @@ export interface Delivery<B extends Buffer | string | null = Buffer | string | n
   send: (destination: string, body: Body, headers?: Headers, properties?: GivenProperties) => Promise<string>;
 }
 
-/** What a runner's handler gets. The properties are not enumerable, nor is a null key. */
+/** What a runner's handler gets. */
 export interface Consumed<B extends Buffer | string | null = Buffer | string | null> extends Delivery<B> {
   properties: Properties;
   key: string | null;

@@ -2,7 +2,7 @@
 
 import type { Channel, ConsumeMessage } from 'amqplib';
 import { describe, reasonOf } from '../messages/error_text.js';
-import { RunnerStopped, UnstorableMessage } from '../messages/errors.js';
+import { RunnerStopped, UnstorableMessage, UsageError } from '../messages/errors.js';
 import { roundedHeaders } from '../messages/headers.js';
 import { explain } from '../messages/log_text.js';
 import { bytesOf } from '../messages/values.js';
@@ -17,6 +17,7 @@ const LONGEST_PAUSE_MS = 5000;
 const STABLE_MS = 10_000;
 /** The argument that says where to begin in a stream, and a header of all its deliveries. */
 const STREAM_OFFSET = 'x-stream-offset';
+const PRECONDITION_FAILED = 406;
 
 export interface Queue {
   url: string;
@@ -30,19 +31,22 @@ export function defaultMessage({ properties, content }: ConsumeMessage): Message
   return { id, body: content, headers: properties.headers };
 }
 
+class StreamNotReread extends UsageError {}
+
 export class Subscription<Tx> {
   private readonly stopping = new AbortController();
   private readonly name: string;
   private session: Session | undefined;
   private channel: Channel | undefined;
-  private hasWarnedOfStream = false;
+  /** Settles once it is known that the queue is no stream. Deliveries wait for it in their order. */
+  private streamCheck: Promise<void> | undefined;
   private hasWarnedOfRounding = false;
 
   constructor(private readonly runner: Runner<Tx, Buffer>, private readonly queue: Queue) {
     this.name = `queue '${describe(queue.name)}'`;
   }
 
-  /** Returns after stop(). Throws only what the runner's start does. */
+  /** Returns after stop(). Throws what the runner's start does, and UsageError for a stream without rereadMs. */
   async run(): Promise<void> {
     this.runner.reportSourceWaiting(this.name);
     try {
@@ -52,6 +56,7 @@ export class Subscription<Tx> {
         await this.runner.ready();
         const started = performance.now();
         const reason = await this.consume();
+        if (reason instanceof StreamNotReread) throw reason;
         if (this.stopping.signal.aborted) return;
         this.runner.reportSourceError(
           new Error(`${this.name}: reconnecting to RabbitMQ (${reasonOf(reason)})`), this.name);
@@ -73,6 +78,7 @@ export class Subscription<Tx> {
   /** Returns why the session has ended. */
   private async consume(): Promise<Error> {
     const session = this.session = new Session(this.queue.url);
+    this.streamCheck = undefined;
     this.subscribe(session).catch(session.end);
     const reason = await session.ended;
     // Closing only the connection could overtake the last acknowledgements.
@@ -102,9 +108,12 @@ export class Subscription<Tx> {
   private async deliver(
     session: Session, channel: Channel, delivery: ConsumeMessage,
   ): Promise<void> {
-    if (session.endReason) return; // it would overtake a message that has to be delivered again
     const rereads = this.queue.rereadMs !== undefined;
-    if (!rereads && STREAM_OFFSET in (delivery.properties.headers ?? {})) this.warnOfStream();
+    if (!rereads && STREAM_OFFSET in (delivery.properties.headers ?? {})) {
+      this.streamCheck ??= this.refuseStream(session).catch(session.end);
+    }
+    if (this.streamCheck) await this.streamCheck;
+    if (session.endReason) return; // it would overtake a message that has to be delivered again
     if (!this.hasWarnedOfRounding) this.warnOfRounding(delivery);
     // A stream flags nothing, not even a message that has killed the last process.
     const redelivered = delivery.fields.redelivered || rereads;
@@ -141,10 +150,18 @@ export class Subscription<Tx> {
       'so amqplib rounds it. Have the producer send it as text.');
   }
 
-  private warnOfStream(): void {
-    if (this.hasWarnedOfStream) return;
-    this.hasWarnedOfStream = true;
-    this.runner.logger.error(`${this.name} seems to be a stream, which skips what is published ` +
-      'while the consumer is away. Set the option rereadMs.');
+  /** A message that was copied from a stream keeps its header, but only a stream takes that argument. */
+  private async refuseStream(session: Session): Promise<void> {
+    const spare = await (await session.opened).createChannel();
+    spare.on('error', () => undefined);
+    await spare.prefetch(1);
+    try {
+      await spare.consume(this.queue.name, () => undefined, { arguments: { [STREAM_OFFSET]: 'next' } });
+    } catch (error) {
+      if (Reflect.get(Object(error), 'code') === PRECONDITION_FAILED) return;
+      throw error;
+    }
+    throw new StreamNotReread(`${this.name} is a stream, which skips what is published while the consumer is away. ` +
+      'Set the option rereadMs.');
   }
 }
