@@ -21,7 +21,7 @@ SELECT * FROM records WHERE message_id = 'm-1';
 SELECT state, received_at IS NOT NULL AS received, completed_at, attempt, lease_until, fingerprint, result
 FROM idem_status('m-1', 'mail');
 SELECT idem_seen('m-1', 'mail'), idem_result('m-1', 'mail'), idem_takeover('m-1', 'mail'),
-	   idem_abandon('m-1', 'mail'), idem_forget('m-1', 'mail'), idem_resolve('m-1', 'mail', 'abandon');
+	   idem_abandon('m-1', 'mail'), idem_forget('m-1', 'mail'), idem_settle('m-1', 'mail', 'attempt 1', 'abandon');
 SELECT message_id FROM idem_takeover_next('mail', 10) WHERE message_id = 'm-1';
 SELECT message_id FROM idem_attention WHERE message_id = 'm-1';
 \set VERBOSITY sqlstate
@@ -36,7 +36,7 @@ SELECT idem_complete('m-1', 'mail', '"sent"', attempt => 3);
 SELECT idem_forget('m-1', 'mail');
 SELECT * FROM records WHERE message_id = 'm-1';
 SELECT * FROM idem_begin('m-1', 'mail', '\x02');
-SELECT idem_resolve('m-1', 'mail', 'forget');
+SELECT idem_forget('m-1', 'mail');
 
 -- claimed in one transaction, it has the next number
 BEGIN;

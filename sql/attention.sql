@@ -6,7 +6,7 @@ CREATE ROLE regress_idem_mailer;
 CREATE ROLE regress_idem_mailer_2 IN ROLE regress_idem_mailer;
 CREATE ROLE regress_idem_other;
 CREATE ROLE regress_idem_monitor IN ROLE pg_monitor;
-GRANT EXECUTE ON FUNCTION idem_claim, idem_begin, idem_takeover, idem_complete, idem_resolve
+GRANT EXECUTE ON FUNCTION idem_claim, idem_begin, idem_takeover, idem_complete, idem_settle
 TO regress_idem_mailer, regress_idem_other;
 
 CREATE VIEW attention AS
@@ -102,43 +102,36 @@ $$;
 SET ROLE regress_idem_mailer_2;
 -- it happened
 SELECT left_over('r-1');
-SELECT idem_resolve('r-1', 'mail', 'complete');
-SELECT idem_resolve('r-1', 'mail', 'complete');
+SELECT idem_settle('r-1', 'mail', 'attempt 1', 'complete');
+SELECT idem_settle('r-1', 'mail', 'attempt 1', 'complete');
 SELECT idem_begin('r-1', 'mail');
 -- it certainly did not
 SELECT left_over('r-2');
-SELECT idem_resolve('r-2', 'mail', 'abandon');
-SELECT idem_resolve('r-2', 'mail', 'abandon');
-SELECT idem_resolve('r-1', 'mail', 'abandon');
+SELECT idem_settle('r-2', 'mail', 'attempt 1', 'abandon');
+SELECT idem_settle('r-2', 'mail', 'attempt 1', 'abandon');
+SELECT idem_settle('r-1', 'mail', 'attempt 1', 'abandon');
 SELECT idem_begin('r-2', 'mail');
--- process it again
-SELECT idem_resolve('r-1', 'mail', 'forget');
-SELECT idem_resolve('r-1', 'mail', 'forget');
-SELECT idem_claim('r-1', 'mail', '\x01');
--- process the new content: nothing is left of the old one
+-- process the new content
 SELECT idem_claim('r-1', 'mail', '\x02');
-SELECT idem_claim('r-1', 'mail', '\x03');
-SELECT idem_resolve('r-1', 'mail', 'forget');
+SELECT idem_settle('r-1', 'mail', 'mismatch 02', 'forget');
 RESET ROLE;
 SELECT count(*) FROM attention WHERE message_id = 'r-1';
 SET ROLE regress_idem_mailer_2;
 SELECT idem_claim('r-1', 'mail', '\x02');
--- drop the other contents, all of them
-SELECT idem_claim('r-1', 'mail', '\x01');
+-- drop the other content
 SELECT idem_claim('r-1', 'mail', '\x03');
-SELECT idem_resolve('r-1', 'mail', 'dismiss');
-SELECT idem_resolve('r-1', 'mail', 'dismiss');
-SELECT idem_resolve('r-1', 'nobody', 'dismiss');
+SELECT idem_settle('r-1', 'mail', 'mismatch 03', 'dismiss');
+SELECT idem_settle('r-1', 'mail', 'mismatch 03', 'dismiss');
 SELECT idem_claim('r-1', 'mail', '\x02');
--- whatever the attempt and its lease
+-- whatever the attempt's lease
 SELECT idem_begin('r-3', 'mail', lease => '30 min');
-SELECT idem_resolve('r-3', 'mail', 'complete');
+SELECT idem_settle('r-3', 'mail', 'attempt 1', 'complete');
 SELECT idem_begin('r-4', 'mail');
 SELECT idem_takeover('r-4', 'mail', '30 min');
-SELECT idem_resolve('r-4', 'mail', 'abandon');
+SELECT idem_settle('r-4', 'mail', 'attempt 2', 'abandon');
 -- without a record, without a consumer
-SELECT idem_resolve('r-5', 'mail', 'abandon'), idem_resolve('r-5', 'mail', 'forget'), idem_resolve('r-5', 'mail', 'dismiss');
-SELECT idem_resolve('r-5', 'nobody', 'abandon');
+SELECT idem_settle('r-5', 'mail', 'attempt 1', 'complete'), idem_settle('r-5', 'mail', 'letter', 'dismiss');
+SELECT idem_settle('r-5', 'nobody', 'attempt 1', 'abandon');
 RESET ROLE;
 SELECT message_id, state FROM idem_inbox WHERE message_id::text ~ '^r' ORDER BY message_id;
 SELECT * FROM attention WHERE message_id::text ~ '^r';
@@ -147,39 +140,35 @@ SELECT * FROM resolutions;
 SELECT name FROM idem_consumer ORDER BY name;
 -- not if it failed or was rolled back
 TRUNCATE idem_resolution;
-SELECT idem_resolve('r-5', 'mail', 'complete');
+SELECT idem_settle('r-1', 'mail', 'attempt 2', 'delete');
 \echo :LAST_ERROR_SQLSTATE
-SELECT idem_resolve('r-1', 'mail', 'delete');
+SELECT idem_settle('r-1', 'mail', 'attempt 2', 'Complete');
 \echo :LAST_ERROR_SQLSTATE
-SELECT idem_resolve('r-1', 'mail', 'Complete');
+SELECT idem_settle('r-1', 'mail', 'letter', NULL);
 \echo :LAST_ERROR_SQLSTATE
-SELECT idem_resolve('r-1', 'mail', NULL);
+SELECT idem_settle(NULL, 'mail', 'attempt 2', 'complete');
 \echo :LAST_ERROR_SQLSTATE
-SELECT idem_resolve(NULL, 'mail', 'complete');
-\echo :LAST_ERROR_SQLSTATE
-SELECT idem_resolve('r-1', '', 'complete');
+SELECT idem_settle('r-1', '', 'attempt 2', 'complete');
 \echo :LAST_ERROR_SQLSTATE
 BEGIN READ ONLY;
-SELECT idem_resolve('r-1', 'mail', 'dismiss');
+SELECT idem_settle('r-1', 'mail', 'letter', 'dismiss');
 \echo :LAST_ERROR_SQLSTATE
 ROLLBACK;
 BEGIN;
-SELECT idem_resolve('r-1', 'mail', 'forget');
+SELECT idem_settle('r-2', 'mail', 'attempt 2', 'complete');
 ROLLBACK;
 SELECT * FROM resolutions;
-SELECT idem_begin('r-1', 'mail');
+SELECT idem_begin('r-2', 'mail');
 
 --
 -- Who may
 --
 SET ROLE regress_idem_other;
-SELECT idem_resolve('a-1', 'mail', 'complete');
+SELECT idem_settle('a-1', 'mail', 'attempt 2', 'complete');
 \echo :LAST_ERROR_SQLSTATE
-SELECT idem_resolve('a-1', 'mail', 'abandon');
+SELECT idem_settle('a-1', 'mail', 'attempt 2', 'abandon');
 \echo :LAST_ERROR_SQLSTATE
-SELECT idem_resolve('a-1', 'mail', 'forget');
-\echo :LAST_ERROR_SQLSTATE
-SELECT idem_resolve('ok-claimed', 'mail', 'dismiss');
+SELECT idem_settle('ok-claimed', 'mail', 'mismatch 02', 'dismiss');
 \echo :LAST_ERROR_SQLSTATE
 SELECT idem_attention_after();
 -- The object that the error names depends on the server's minor version.
@@ -194,7 +183,7 @@ SET ROLE regress_idem_monitor;
 SELECT idem_attention_after();
 SELECT count(*) FROM idem_attention;
 SELECT role FROM idem_generation ORDER BY relation::text;
-SELECT idem_resolve('a-1', 'mail', 'complete');
+SELECT idem_settle('a-1', 'mail', 'attempt 2', 'complete');
 SELECT * FROM idem_quarantine;
 SELECT * FROM idem_resolution;
 RESET ROLE;

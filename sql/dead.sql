@@ -26,14 +26,14 @@ SELECT idem_dead('m-2', 'billing', 'late'), idem_dead('m-3', 'billing', 'late');
 SELECT message_id FROM attention;
 
 -- it is processed after all
-SELECT idem_resolve('m-1', 'billing', 'forget');
+SELECT idem_settle('m-1', 'billing', 'letter', 'forget');
 SELECT message_id FROM attention;
 SELECT idem_claim('m-1', 'billing');
 -- and given up again; then left at that
 SELECT idem_forget('m-1', 'billing');
 SELECT idem_dead('m-1', 'billing', E'two\nlines');
 SELECT deliveries, error, payload FROM attention;
-SELECT idem_resolve('m-1', 'billing', 'dismiss');
+SELECT idem_settle('m-1', 'billing', 'letter', 'dismiss');
 SELECT message_id FROM attention;
 SELECT idem_claim('m-1', 'billing');
 SELECT message_id, action, changed FROM idem_resolution ORDER BY resolved_at;

@@ -32,7 +32,8 @@ SELECT idem_dead('m', 'c', 'third', '3'), idem_dead('m', 'c', 'third again', '3'
 TABLE open_entries;
 
 -- a processed message without an open mismatch is no dead letter
-SELECT idem_resolve('m', 'c', 'dismiss'), idem_dead('m', 'c', 'late', '5');
+SELECT bool_and(idem_settle('m', 'c', entry, 'dismiss')) FROM idem_attention WHERE message_id = 'm';
+SELECT idem_dead('m', 'c', 'late', '5');
 TABLE letters;
 SELECT idem_reset();
 
@@ -53,7 +54,7 @@ SELECT idem_dead('dead', 'c', 'poison', '"body"'), idem_dead_position('s', 0, 'c
 SELECT idem_claim('m', 'c', '\x01'), idem_claim('m', 'c', '\x02');
 CALL pass(70);
 TABLE open_entries;
-SELECT idem_resolve('dead', 'c', 'forget'), idem_resolve('m', 'c', 'dismiss');
+SELECT idem_settle('dead', 'c', 'letter', 'forget'), idem_settle('m', 'c', 'mismatch 02', 'dismiss');
 CALL pass(27);
 TABLE letters;
 CALL pass(30);

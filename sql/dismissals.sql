@@ -25,14 +25,6 @@ SELECT consumer, message_id, state FROM idem_attention ORDER BY 1, 2;
 SELECT message_id FROM idem_retry_take('c');
 SELECT idem_claim_retry(1, 'c'), idem_claim_retry(4, 'c');
 SELECT consumer, message_id, changed FROM idem_resolution WHERE action = 'restore' ORDER BY resolved_at;
-
--- a script that names a cause as version 1.4 did still replays, but dismisses nothing
-BEGIN;
-SELECT idem_claim('sender', 'c');
-SELECT idem_unsent_fail(idem_send('q', 'x'), 'status code 502', false);
-COMMIT;
-SELECT entry, action, idem_settle_cause('c', entry, 'status code *', action)
-FROM unnest('{letter,unsent}'::text[]) entry, unnest('{dismiss,replay}'::text[]) action ORDER BY 1, 2;
 SELECT idem_reset();
 
 -- erasure also finds a cause that the message no longer has

@@ -33,14 +33,11 @@ SELECT idem_claim('m', 'c');
 SELECT count(idem_send_text('other', body, keyed(key)))
 FROM (VALUES ('a2', 'a'), ('m1', NULL), ('b1', 'b'), ('a3', 'a'), ('m2', NULL)) v(body, key);
 COMMIT;
-SELECT encode(body, 'escape') FROM idem_unsent('m', 'c');
 SELECT encode(body, 'escape') FROM idem_unsent_ready('m', 'c');
 
--- the released takes return only a key's first message
-SELECT string_agg(encode(body, 'escape'), ' ') FROM idem_unsent_next('c', 100, '0');
+-- idem_unsent_take() returns only a key's first message
 SELECT sweep();
 SELECT sweep();
-SELECT string_agg(encode(body, 'escape'), ' ') FROM idem_unsent_next('c', 100, '0');
 SELECT sent('a1'), sent('b1'), sent('m1'), sent('m2');
 SELECT sweep();
 

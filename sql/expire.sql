@@ -55,7 +55,7 @@ TABLE records;
 -- For a dead letter, it begins with the dismissal.
 SELECT idem_dead('dismissed', 'plain', 'invalid');
 CALL test.maintain('10 days');
-SELECT idem_resolve('dismissed', 'plain', 'dismiss');
+SELECT idem_settle('dismissed', 'plain', 'letter', 'dismiss');
 CALL test.maintain('47 hours');
 SELECT idem_claim('dismissed', 'plain');
 

@@ -65,7 +65,7 @@ SELECT idem_claim('n', 'c');
 
 SET ROLE regress_idem_operator;
 SELECT error, payload FROM idem_attention;
-SELECT idem_resolve('dead', 'c', 'forget'), idem_set_retention('30 days');
+SELECT idem_settle('dead', 'c', 'letter', 'forget'), idem_set_retention('30 days');
 SELECT message_id FROM idem_inbox;
 SELECT idem_reset();
 

@@ -26,7 +26,7 @@ VALUES (7, NULL, 5, 5, 443037712588412, 103427091977088306, '2020-01-01 00:01', 
 -- Reading
 SELECT * FROM idem_inbox;
 SELECT * FROM idem_check();
-SELECT message_id, idem_seen(message_id, consumer), idem_filter_denies(2, consumer, message_id || '0') FROM idem_inbox;
+SELECT message_id, idem_seen(message_id, consumer) FROM idem_inbox;
 
 -- A session must not keep a filter because its id and size are the same, as they
 -- may be after a restore.  The first one here is intact, and denies everything.

@@ -2,6 +2,15 @@
 -- Merging bounds the number of filters that a claim probes
 --
 CREATE EXTENSION idem_inbox;
+-- Whether a lookup gets past the filters, and reads a block of records.
+CREATE FUNCTION passes(consumer text, id anyelement) RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	blocks CONSTANT regclass := 'idem_history_block_pkey';
+	before CONSTANT bigint := pg_stat_get_xact_blocks_fetched(blocks);
+BEGIN
+	PERFORM idem_seen(id, consumer);
+	RETURN pg_stat_get_xact_blocks_fetched(blocks) > before;
+END $$;
 \pset format unaligned
 \pset tuples_only on
 CREATE VIEW tree AS
@@ -29,7 +38,7 @@ END
 $$;
 TABLE tree;
 SELECT claim(1, 14400);
-SELECT count(*) < 20 FROM generate_series(-2000, -1) i WHERE NOT idem_filter_denies(2, 'c', md5(i::text)::uuid);
+SELECT count(*) < 20 FROM generate_series(-2000, -1) i WHERE passes('c', md5(i::text)::uuid);
 
 -- a record below a group is forgotten, and claimed again
 SELECT idem_forget(md5('1')::uuid, 'c'), idem_forget(md5('2')::uuid, 'c'), claim(2, 3);
@@ -112,7 +121,7 @@ $$;
 TABLE tree;
 SELECT max(filter_keys) FROM idem_history_segment WHERE records IS NULL;
 SELECT idem_claim(message_id::uuid, 'c') AS outcome, count(*) FROM idem_inbox GROUP BY 1;
-SELECT count(*) < 20 FROM generate_series(1, 38400, 10) i WHERE NOT idem_filter_denies(2, 'c', ordered(i));
+SELECT count(*) < 20 FROM generate_series(1, 38400, 10) i WHERE passes('c', ordered(i));
 SELECT idem_forget(ordered(600), 'c');
 SELECT idem_pack(), idem_seen(ordered(600), 'c'), idem_accept_load();
 TABLE tree;
@@ -168,4 +177,5 @@ TABLE tree;
 
 DROP VIEW tree;
 DROP FUNCTION claim;
+DROP FUNCTION passes;
 DROP EXTENSION idem_inbox;

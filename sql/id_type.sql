@@ -70,11 +70,9 @@ INSERT INTO call VALUES
 	('idem_extend($1, ''c'', ''1 hour'') > now()', 'true', 'SELECT idem_begin($1, ''c'')'),
 	('idem_takeover($1, ''c'')', '2', 'SELECT idem_begin($1, ''c'', lease => ''0'')'),
 	('idem_abandon($1, ''c'')', 'true', 'SELECT idem_begin($1, ''c'')'),
-	('idem_resolve($1, ''c'', ''abandon'')', 'true', 'SELECT idem_begin($1, ''c'')'),
-	('idem_filter_denies(1, ''c'', $1)', 'false', NULL),
 	('idem_dead_attempt($1, ''c'', 1, ''reason'')', 'true', 'SELECT idem_begin($1, ''c'')'),
 	('(SELECT idem_send(''d'', '''', NULL, $1, ''c'') IS NOT NULL)', 'true', 'SELECT idem_claim($1, ''c'')'),
-	('(SELECT count(*) FROM idem_unsent($1, ''c''))', '0', NULL),
+	('(SELECT count(*) FROM idem_unsent_ready($1, ''c''))', '0', NULL),
 	('(SELECT idem_send_text(''d'', '''', NULL, $1, ''c'') IS NOT NULL)', 'true', 'SELECT idem_claim($1, ''c'')'),
 	('(SELECT count(*) FROM idem_unsent_ready($1, ''c''))', '0', NULL),
 	('idem_fail($1, ''c'', ''reason'', '''')', 'true', NULL),
@@ -92,6 +90,7 @@ INSERT INTO call VALUES
 -- none is missing but the one that needs the library preloaded
 SELECT proname FROM pg_proc
 WHERE 'anycompatible'::regtype = ANY (proargtypes) AND proname LIKE 'idem\_%'
+  AND obj_description(oid, 'pg_proc') !~ '^internal: removed'
   AND NOT EXISTS (SELECT FROM call WHERE strpos(call, proname || '(') > 0);
 
 SELECT form, id_type, count(*) AS calls,

@@ -38,7 +38,7 @@ SELECT idem_claim('b', 'c'), idem_claim_retry('b', 'c'), idem_claim_in_order('b'
 	   idem_claim_in_order('b', 'c', 'another'), (idem_begin('b', 'c')).outcome;
 SELECT idem_postpone('b', 'c', '0'), idem_replay('c', '{b}'::text[]), idem_settle('b', 'c', 'letter', 'replay');
 SELECT idem_correct('c', 'c', 'y'), idem_fail('d', 'c', 'down', 'x'), idem_replay('c', '{c,d}'::text[]);
-SELECT work(), (SELECT count(*) FROM idem_retry_next('c'));
+SELECT work(), (SELECT count(*) FROM idem_retry_take('c'));
 
 -- it is never overdue, belongs to no cause, and uses up no schedule
 SELECT idem_fail('d', 'c', 'down', 'x'), idem_fail('a', 'c', 'down', NULL, retry => false), idem_age('2 days');

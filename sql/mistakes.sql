@@ -14,7 +14,7 @@ COMMIT;
 
 SELECT count(idem_begin(id, 'c', lease => '0')) FROM unnest('{first,named,positional,resolved}'::text[]) id;
 SELECT min(idem_takeover(id, 'c')) FROM unnest('{named,positional,resolved}'::text[]) id;
-SELECT idem_complete('first', 'c'), idem_complete('named', 'c', attempt => 2), idem_resolve('resolved', 'c', 'complete');
+SELECT idem_complete('first', 'c'), idem_complete('named', 'c', attempt => 2), idem_settle('resolved', 'c', 'attempt 2', 'complete');
 SELECT idem_complete('positional', 'c', '1');
 SELECT idem_complete('positional', 'c');
 

@@ -22,7 +22,7 @@ SELECT idem_send('shipping', 'd', named('reserved'), 'order-1', 'stock');
 SELECT idem_send('shipping', 'e', named('reserved'), 7, 'stock');
 SELECT idem_send('shipping', 'f', named('reserved'), 'A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11'::uuid, 'stock');
 COMMIT;
-SELECT id, encode(body, 'escape') FROM idem_unsent('order-1', 'billing');
+SELECT id, encode(body, 'escape') FROM idem_unsent_ready('order-1', 'billing');
 
 -- processing the message again fails while the first copy is unsent, and then gives the same id
 SELECT idem_forget('order-1', 'billing');
@@ -50,7 +50,7 @@ SELECT substr(idem_send('q', '2', named('n', '{"type": "T"}') || '{"id_name": "a
 SELECT substr(idem_send('q', '3', named(NULL))::text, 15, 1);
 SELECT substr(idem_send('q', '4', '{"id_name": "n", "$idem_send": ["id_name"]}')::text, 15, 1);
 COMMIT;
-SELECT encode(body, 'escape'), headers FROM idem_unsent('order-2', 'billing');
+SELECT encode(body, 'escape'), headers FROM idem_unsent_ready('order-2', 'billing');
 SELECT send_all();
 
 -- a named message waits for its turn in an ordering key or a stream

@@ -122,7 +122,7 @@ RESET client_min_messages;
 -- A person dismisses it; delivered again, it is back
 --
 SELECT reason, message_id, deliveries FROM idem_attention WHERE message_id = 'b-3';
-SELECT idem_resolve('b-3', 'orders', 'dismiss');
+SELECT idem_settle(message_id, consumer, entry, 'dismiss') FROM idem_attention WHERE message_id = 'b-3';
 SELECT count(*) FROM idem_attention WHERE message_id = 'b-3';
 SELECT * FROM quarantined WHERE message_id = 'b-3';
 SELECT idem_claim('b-3', 'orders', '\x02');
@@ -135,19 +135,20 @@ SELECT reason, message_id, deliveries FROM idem_attention WHERE message_id = 'b-
 --
 TRUNCATE idem_quarantine, idem_resolution;
 SELECT idem_claim('m-1', 'orders', f) FROM (VALUES ('\x02'::bytea), ('\x03'), ('\x04')) v (f);
-SELECT idem_resolve('m-1', 'orders', 'dismiss'), idem_resolve('m-1', 'billing', 'dismiss');
+SELECT count(idem_settle(message_id, consumer, entry, 'dismiss')) FROM idem_attention WHERE message_id = 'm-1';
+SELECT idem_settle('m-1', 'billing', 'letter', 'dismiss');
 SHOW idem_inbox.retention;
 CALL test.maintain('1 day');
 UPDATE idem_quarantine SET first_at = first_at - interval '100 days';
 UPDATE idem_quarantine SET dismissed_at = now() + interval '10 min' WHERE fingerprint <> '\x03' AND dismissed_at IS NOT NULL;
 UPDATE idem_quarantine SET dismissed_at = now() - interval '10 min' WHERE fingerprint = '\x03';
-UPDATE idem_resolution SET resolved_at = now() + interval '10 min' WHERE consumer = 'orders';
+UPDATE idem_resolution SET resolved_at = resolved_at + interval '2 days' WHERE consumer = 'orders';
 UPDATE idem_resolution SET resolved_at = now() - interval '10 min' WHERE consumer = 'billing';
 SELECT count(*) FROM idem_quarantine;
 SELECT count(*) FROM idem_resolution;
 CALL test.maintain('28 days');
 SELECT fingerprint FROM quarantined;
-SELECT consumer FROM idem_resolution;
+SELECT DISTINCT consumer FROM idem_resolution;
 
 --
 -- Not for PUBLIC, nor for a consumer

@@ -35,10 +35,10 @@ SELECT idem_reset();
 
 -- so does a copy, in any form of claim; it is not due before its time
 SELECT idem_receive(id, 'c', 'x', after => '5 min') FROM unnest('{a,b,c,d}'::text[]) id;
-SELECT idem_age('4 min'), (SELECT count(*) FROM idem_retry_next('c'));
+SELECT idem_age('4 min'), (SELECT count(*) FROM idem_retry_take('c', lease => '0'));
 SELECT idem_claim('a', 'c'), idem_import('b', 'c'), (SELECT outcome FROM idem_claim_many(ARRAY['c'], 'c'));
 SELECT idem_age('1 min');
-SELECT message_id, failures FROM idem_retry_next('c');
+SELECT message_id, failures FROM idem_retry_take('c', lease => '0');
 SELECT message_id FROM idem_letter;
 SELECT idem_reset();
 

@@ -19,12 +19,12 @@ SELECT idem_claim('m', 'c', '\x01'), idem_seen('m', 'c');
 SELECT state, lease_until, dead_letter FROM idem_inbox;
 TABLE letters;
 SELECT reason, state, entry, resolve FROM idem_attention;
-SELECT count(*) FROM idem_retry_next('c');
+SELECT count(*) FROM idem_retry_take('c', lease => '0');
 
 -- taking counts a try and doubles the delay; a rollback leaves the letter
 SELECT idem_age('10 s');
-SELECT * FROM idem_retry_next('c');
-SELECT count(*) FROM idem_retry_next('c');
+SELECT * FROM idem_retry_take('c', lease => '0');
+SELECT count(*) FROM idem_retry_take('c', lease => '0');
 BEGIN;
 SELECT idem_claim_retry('m', 'c');
 ROLLBACK;
@@ -57,7 +57,7 @@ BEGIN
 		EXIT WHEN delay IS NULL;
 		delays := delays || delay;
 		PERFORM idem_age(delay * interval '1 s');
-		PERFORM idem_retry_next('c');
+		PERFORM idem_fail(message_id, 'c', 'down', NULL) FROM idem_retry_take('c');
 	END LOOP;
 	RETURN QUERY SELECT d, count(*) FROM unnest(delays) d GROUP BY 1 ORDER BY 1;
 END $$;
@@ -65,11 +65,11 @@ SELECT idem_fail('m', 'c', 'down', 'one');
 SELECT * FROM drain();
 TABLE letters;
 SELECT idem_fail('m', 'c', 'still down', NULL), idem_age('1 day');
-SELECT count(*) FROM idem_retry_next('c');
+SELECT count(*) FROM idem_retry_take('c', lease => '0');
 
 -- a replay restarts it
 SELECT idem_replay('c', ARRAY['other']), idem_replay('c', since => now()), idem_replay('c');
-SELECT message_id, reason FROM idem_retry_next('c');
+SELECT message_id, reason FROM idem_retry_take('c', lease => '0');
 TABLE letters;
 SELECT idem_fail('m', 'c', 'invalid', NULL, retry => false);
 TABLE letters;
@@ -79,13 +79,13 @@ SELECT idem_claim('processed', 'c');
 SELECT idem_age('40 days');
 DO 'BEGIN PERFORM idem_maintain(), idem_pack(); END';
 SELECT dead_letter FROM idem_inbox WHERE message_id = 'm';
-SELECT idem_resolve('m', 'c', 'dismiss'), idem_claim_retry('m', 'c'), idem_claim('m', 'c');
+SELECT idem_settle('m', 'c', 'letter', 'dismiss'), idem_claim_retry('m', 'c'), idem_claim('m', 'c');
 SELECT dead_letter FROM idem_inbox WHERE message_id = 'm';
 SELECT idem_reset();
 
 -- after any form of forgetting, the first claim settles the letter
 SELECT idem_fail(id, 'c', 'bug', 'x') FROM unnest('{a,b,c,d}'::text[]) id;
-SELECT idem_forget('a', 'c'), idem_resolve('b', 'c', 'forget');
+SELECT idem_forget('a', 'c'), idem_settle('b', 'c', 'letter', 'forget');
 CALL idem_forget_many('c', '-infinity');
 SELECT message_id FROM idem_attention ORDER BY 1;
 SELECT count(*) FROM idem_inbox;
@@ -103,7 +103,7 @@ SELECT idem_claim('m', 'c', '\x02'), idem_fail('m', 'c', 'mismatch', 'new', NULL
 SELECT idem_claim('m', 'c', '\x02'), idem_fail('m', 'c', 'mismatch', 'new', NULL, '\x02');
 TABLE letters;
 SELECT idem_replay('c');
-SELECT body FROM idem_retry_next('c');
+SELECT body FROM idem_retry_take('c', lease => '0');
 -- what arrives after that is not the content that the retry processes
 SELECT idem_fail('m', 'c', 'mismatch', 'newer', NULL, '\x03');
 SELECT idem_claim_retry('m', 'c');
@@ -139,9 +139,9 @@ SELECT idem_reset();
 SELECT idem_dead('m', 'c', 'poison', '{"a": 1}'), idem_dead('bare', 'c', 'poison'), idem_dead_position('s', 0, 'c', 'poison', '0');
 SELECT idem_begin('e', 'c'), idem_dead_attempt('e', 'c', 1, 'refused', '1');
 SELECT idem_age('1 hour');
-SELECT count(*) FROM idem_retry_next('c');
+SELECT count(*) FROM idem_retry_take('c', lease => '0');
 SELECT idem_replay('c');
-SELECT * FROM idem_retry_next('c');
+SELECT * FROM idem_retry_take('c', lease => '0');
 SELECT idem_claim_retry('e', 'c');
 SELECT idem_claim_retry('s@0', 'c');
 SELECT idem_reset();
@@ -153,11 +153,11 @@ SELECT consumer_id, id, '', '', 1, now() - interval '1 hour', now() - interval '
 	   jsonb_build_object('reason', 'old', 'payload', id, 'earlier', '[{"reason": "older", "payload": 0}]'::jsonb)
 FROM idem_consumer, unnest('{kept,expired,done}'::text[]) id;
 TABLE letters;
-SELECT count(*) FROM idem_retry_next('c');
+SELECT count(*) FROM idem_retry_take('c', lease => '0');
 TABLE letters;
 SELECT count(*) FROM idem_quarantine;
 SELECT idem_replay('c');
-SELECT message_id, payload FROM idem_retry_next('c') ORDER BY 1;
+SELECT message_id, payload FROM idem_retry_take('c', lease => '0') ORDER BY 1;
 SELECT idem_claim('kept', 'c'), idem_claim_retry('kept', 'c'), idem_claim('expired', 'c'), idem_claim_retry('expired', 'c');
 SELECT count(*) FROM idem_attention;
 SELECT idem_reset();
@@ -178,13 +178,13 @@ SELECT idem_reset();
 -- a batch has at most 16 MB, but at least one letter
 SELECT idem_fail(i, 'c', 'large', convert_to(repeat('x', 16 * 1024 * 1024), 'UTF8')) FROM generate_series(1, 2) i;
 SELECT idem_replay('c');
-SELECT count(*) FROM idem_retry_next('c');
+SELECT count(*) FROM idem_retry_take('c', lease => '0');
 SELECT idem_reset();
 
 -- its headers count too
 SELECT idem_fail(i, 'c', 'large', '', jsonb_build_object('h', repeat('x', 1000000))) FROM generate_series(1, 20) i \g /dev/null
 SELECT idem_replay('c');
-SELECT count(*) FROM idem_retry_next('c', 20);
+SELECT count(*) FROM idem_retry_take('c', 20, lease => '0');
 SELECT idem_reset();
 
 -- a reason is cut
@@ -196,11 +196,11 @@ SELECT idem_reset();
 SELECT idem_fail(id, 'c', 'timeout', '2 copies', NULL, fingerprint)
 FROM (VALUES ('with', '\x02'::bytea), ('without', NULL)) v(id, fingerprint);
 SELECT idem_age('10 s');
-SELECT count(*) FROM idem_retry_next('c');
+SELECT count(*) FROM idem_retry_take('c', lease => '0');
 SELECT idem_fail(id, 'c', 'mismatch', '3 copies', NULL, fingerprint)
 FROM (VALUES ('with', '\x03'::bytea), ('without', NULL)) v(id, fingerprint), generate_series(1, 2);
 SELECT idem_age('20 s');
-SELECT encode(body, 'escape') FROM idem_retry_next('c');
+SELECT encode(body, 'escape') FROM idem_retry_take('c', lease => '0');
 -- one of the two fails, and the other claims
 SELECT idem_fail(id, 'c', 'timeout', NULL), idem_claim_retry(id, 'c') FROM unnest('{with,without}'::text[]) id;
 SELECT message_id, reason, body_text, error FROM idem_attention ORDER BY 1;
@@ -208,10 +208,10 @@ SELECT idem_reset();
 
 -- but not once the old content's try has been reported
 SELECT idem_fail('m', 'c', 'timeout', '2 copies', NULL, '\x02'), idem_age('10 s');
-SELECT count(*) FROM idem_retry_next('c');
+SELECT count(*) FROM idem_retry_take('c', lease => '0');
 SELECT idem_claim('m', 'c', '\x03'), idem_fail('m', 'c', 'mismatch', '3 copies', NULL, '\x03');
 SELECT idem_fail('m', 'c', 'timeout', NULL), idem_age('20 s');
-SELECT encode(body, 'escape') FROM idem_retry_next('c');
+SELECT encode(body, 'escape') FROM idem_retry_take('c', lease => '0');
 SELECT idem_claim_retry('m', 'c'), idem_claim('m', 'c', '\x03');
 SELECT count(*) FROM idem_attention;
 SELECT idem_reset();
@@ -274,7 +274,7 @@ SELECT idem_reset();
 -- letters return in the order in which they were first stored, despite jitter and replays
 SELECT count(idem_fail(md5(i::text), 'c', 'down', i::text::bytea)) FROM generate_series(1, 12) i;
 CREATE FUNCTION one_by_one() RETURNS text LANGUAGE sql AS $$
-	SELECT string_agg(encode(body, 'escape'), ' ') FROM generate_series(1, 12) i, idem_retry_next('c', i * 0 + 1) $$;
+	SELECT string_agg(encode(body, 'escape'), ' ') FROM generate_series(1, 12) i, idem_retry_take('c', i * 0 + 1, lease => '0') $$;
 SELECT idem_age('10 s'), one_by_one();
 SELECT idem_age('20 s'), one_by_one();
 SELECT idem_replay('c'), one_by_one();
@@ -290,19 +290,19 @@ SELECT idem_fail('m', 'c', 'large', convert_to(repeat('x', 16 * 1024 * 1024 + 1)
 SELECT idem_fail('m', 'c', NULL, 'x');
 SELECT idem_fail('m', 'c', 'r', 'x', '[]');
 SELECT idem_fail('m', 'c', 'r', 'x', NULL, '');
-SELECT idem_retry_next('c', 0);
-SELECT idem_retry_next('c', NULL);
+SELECT idem_retry_take('c', 0);
+SELECT idem_retry_take('c', NULL);
 SELECT idem_replay('misspelled');
 SELECT idem_replay('c', ARRAY[NULL]::text[]);
-SELECT count(*) FROM idem_retry_next('new');
+SELECT count(*) FROM idem_retry_take('new', lease => '0');
 
 -- a role acts only for its consumers, and needs no privileges on tables
 CREATE ROLE regress_idem_retry;
 SELECT idem_grant('regress_idem_retry', 'consumer');
 SET ROLE regress_idem_retry;
-SELECT idem_fail('m', 'own', 'r', 'x'), idem_claim_retry('m', 'own'), (SELECT count(*) FROM idem_retry_next('own'));
+SELECT idem_fail('m', 'own', 'r', 'x'), idem_claim_retry('m', 'own'), (SELECT count(*) FROM idem_retry_take('own', lease => '0'));
 SELECT idem_fail('m', 'c', 'r', 'x');
-SELECT idem_retry_next('c');
+SELECT idem_retry_take('c', lease => '0');
 SELECT idem_claim_retry('m', 'c');
 SELECT idem_replay('own');
 RESET ROLE;
@@ -314,10 +314,10 @@ SELECT kind, due_at FROM idem_letter WHERE message_id = 'charge';
 
 -- the payload of a settled letter is not retried in place of a missing body
 SELECT idem_reset(), idem_dead('m', 'c', 'invalid', '"withdrawn"');
-SELECT idem_resolve('m', 'c', 'forget');
+SELECT idem_settle('m', 'c', 'letter', 'forget');
 SELECT idem_fail('m', 'c', 'timeout', NULL);
 SELECT idem_replay('c');
-SELECT message_id, payload FROM idem_retry_next('c');
+SELECT message_id, payload FROM idem_retry_take('c', lease => '0');
 
 DROP FUNCTION drain, one_by_one;
 DROP VIEW letters;

@@ -13,7 +13,7 @@ CREATE FUNCTION take(max_unreported int DEFAULT NULL) RETURNS text LANGUAGE sql 
 
 -- nothing is due again within the lease, not even after a replay
 SELECT idem_fail('m', 'c', 'timeout', 'x'), idem_age('10 s'), take();
-SELECT idem_age('30 s'), idem_replay('c'), take(), (SELECT count(*) FROM idem_retry_next('c'));
+SELECT idem_age('30 s'), idem_replay('c'), take();
 
 -- a report ends the lease, and counts no second failure
 SELECT idem_fail('m', 'c', 'refused', NULL);
@@ -48,12 +48,6 @@ SELECT idem_receive('m', 'c', 'x');
 SELECT take(), idem_age('10 min') FROM generate_series(1, 4);
 SELECT take(), idem_fail('m', 'c', 'timeout', NULL), idem_age('10 min');
 SELECT take(), idem_age('10 min') FROM generate_series(1, 6);
-SELECT idem_reset();
-
--- idem_retry_next() counts no such tries
-SELECT idem_fail('m', 'c', 'timeout', 'x'), idem_age('10 s');
-SELECT (SELECT reason FROM idem_retry_next('c', i * 0 + 1)), idem_age('10 min') FROM generate_series(1, 6) i;
-SELECT take();
 SELECT idem_reset();
 
 -- a caller can limit how many unreported letters it gets

@@ -16,8 +16,8 @@ SELECT count(*) FROM idem_unsent_take('c', older_than => '0');
 CREATE FUNCTION wait(age interval) RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
 	PERFORM idem_age(age);
-	RETURN concat_ws(' ', (SELECT count(*) FROM idem_retry_next('c')), (SELECT count(*) FROM idem_unsent_take('c')),
-					 (SELECT count(*) FROM idem_retry_next('other')));
+	RETURN concat_ws(' ', (SELECT count(idem_fail(message_id, 'c', 'down', NULL)) FROM idem_retry_take('c', lease => '0')), (SELECT count(*) FROM idem_unsent_take('c')),
+					 (SELECT count(idem_fail(message_id, 'other', 'down', NULL)) FROM idem_retry_take('other', lease => '0')));
 END $$;
 SELECT age, wait(age) FROM unnest('{59 min, 1 min, 89 min, 31 min, 134 min, 46 min, 3 hours, 1 day}'::interval[]) age;
 SELECT consumer, entry, state FROM idem_attention ORDER BY 1, 2;
@@ -29,7 +29,7 @@ TABLE schedules;
 -- jitter shortens each delay but the first, by up to a quarter
 SELECT count(idem_fail(i, 'other', 'down', 'x')) FROM generate_series(1, 200) i;
 SELECT DISTINCT due_at - last_at FROM idem_letter;
-SELECT idem_age('10 s'), (SELECT count(*) FROM idem_retry_next('other', 200));
+SELECT idem_age('10 s'), (SELECT count(*) FROM idem_retry_take('other', 200, lease => '0'));
 SELECT min(due_at - last_at) BETWEEN '15 s' AND '16 s', max(due_at - last_at) BETWEEN '19 s' AND '20 s' FROM idem_letter;
 
 -- a schedule that makes no sense
@@ -52,7 +52,7 @@ SELECT idem_reset(), idem_set_schedule('c', '1 min', '1 min');
 SELECT idem_fail('old', 'c', 'down', 'x');
 SELECT idem_fail('new', 'c', 'down', 'x');
 CREATE FUNCTION a_minute_later() RETURNS text LANGUAGE sql AS $$
-	SELECT idem_age('1 min'); SELECT message_id FROM idem_retry_next('c', 1) $$;
+	SELECT idem_age('1 min'); SELECT message_id FROM idem_retry_take('c', 1, lease => '0') $$;
 SELECT 'new' = ANY (array_agg(a_minute_later())) FROM generate_series(1, 3);
 
 -- a schedule without an end

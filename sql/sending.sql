@@ -1,6 +1,5 @@
 --
--- Outgoing messages commit with their claim: idem_send(), idem_unsent(),
--- idem_unsent_next(), idem_sent()
+-- Outgoing messages commit with their claim: idem_send(), idem_unsent_ready(), idem_sent()
 --
 CREATE EXTENSION idem_inbox;
 SELECT idem_register('stock'), idem_register('mail');
@@ -8,8 +7,7 @@ CREATE VIEW stored AS
 SELECT c.name, o.message_id, o.destination
 FROM idem_outbox o JOIN idem_consumer c USING (consumer_id) ORDER BY o.stored_at;
 CREATE FUNCTION sweep() RETURNS int LANGUAGE sql
-	AS $$SELECT idem_sent(ARRAY(SELECT id FROM idem_unsent_next('stock', 10000, '0')
-								UNION ALL SELECT id FROM idem_unsent_next('mail', 10000, '0')))$$;
+	AS 'SELECT idem_sent(ARRAY(SELECT id FROM idem_outbox))';
 
 -- claim, send, commit; nothing may be published before the commit
 BEGIN;
@@ -17,24 +15,18 @@ SELECT idem_claim('m-1', 'stock');
 SELECT idem_send('reserved', 'one', '{"type": "Reserved"}') AS first \gset
 SELECT idem_complete();
 SELECT count(idem_send('audit', '')) AS sent;
-SELECT count(*) FROM idem_unsent('m-1', 'stock');
-SELECT count(*) FROM idem_unsent_next('stock', older_than => '0');
+SELECT count(*) FROM idem_unsent_ready('m-1', 'stock');
 COMMIT;
 -- a redelivery finds them, under the same ids, and cannot add any
 BEGIN;
 SELECT idem_claim('m-1', 'stock');
 SELECT id = :'first' AS is_first, substr(id::text, 15, 1) AS version, destination, body, headers, message_id,
 	   stored_at <= clock_timestamp() AS stored_at
-FROM idem_unsent('m-1', 'stock');
+FROM idem_unsent_ready('m-1', 'stock');
 SELECT idem_send('reserved', 'again', NULL, 'm-1', 'stock');
 ROLLBACK;
-SELECT count(*) FROM idem_unsent('m-1', 'mail');
-SELECT count(*) FROM idem_unsent('m-1', 'unknown');
-SELECT count(*) FROM idem_unsent_next('unknown', 1, '0');
--- a sweeper leaves recent messages to their consumer
-SELECT count(*) FROM idem_unsent_next('stock');
-SELECT count(*) FROM idem_unsent_next('stock', 1, '200000 years');
-SELECT destination FROM idem_unsent_next('stock', 1, '0');
+SELECT count(*) FROM idem_unsent_ready('m-1', 'mail');
+SELECT count(*) FROM idem_unsent_ready('m-1', 'unknown');
 SELECT idem_sent(ARRAY[:'first', :'first', gen_random_uuid()]), idem_sent(ARRAY[:'first'::uuid]), idem_sent('{}');
 TABLE stored;
 SELECT sweep();
@@ -44,8 +36,7 @@ BEGIN;
 SELECT idem_claim(7, 'stock');
 SELECT count(idem_send(i::text, '', NULL, 7, 'stock')) FROM generate_series(1, 500) i;
 COMMIT;
-SELECT count(*) FILTER (WHERE destination = ordinality::text) FROM idem_unsent('7', 'stock') WITH ORDINALITY;
-SELECT count(*) FILTER (WHERE destination = ordinality::text) FROM idem_unsent_next('stock', older_than => '0') WITH ORDINALITY;
+SELECT count(*) FILTER (WHERE destination = ordinality::text) FROM idem_unsent_ready('7', 'stock') WITH ORDINALITY;
 SELECT sweep();
 
 -- no claim
@@ -93,14 +84,14 @@ SELECT count(idem_send('fault', '', NULL, 'dead', 'stock'));
 COMMIT;
 TABLE stored;
 -- committed messages outlive their record, and a later claim's release
-SELECT idem_dead('kept', 'stock', 'too late'), idem_resolve('kept', 'stock', 'forget');
+SELECT idem_dead('kept', 'stock', 'too late'), idem_forget('kept', 'stock');
 BEGIN;
 SELECT idem_claim('kept', 'stock');
 SELECT count(idem_send('second run', ''));
 SELECT idem_release('kept', 'stock');
 COMMIT;
-SELECT destination FROM idem_unsent('kept', 'stock');
-SELECT sweep(), idem_resolve('dead', 'stock', 'dismiss');
+SELECT destination FROM idem_unsent_ready('kept', 'stock');
+SELECT sweep(), idem_settle('dead', 'stock', 'letter', 'dismiss');
 
 -- stream positions
 BEGIN;
@@ -111,9 +102,9 @@ SELECT count(idem_send('later', '', NULL, 'orders@' || i, 'stock')) FROM generat
 SELECT idem_dead_position('orders', 2, 'stock', 'poison');
 COMMIT;
 TABLE stored;
-SELECT destination FROM idem_unsent('orders@3', 'stock');
+SELECT destination FROM idem_unsent_ready('orders@3', 'stock');
 SELECT idem_claim_position('orders', 4, 'stock'), idem_send('a', '', NULL, 'orders@3', 'stock');
-SELECT sweep(), idem_resolve('orders@2', 'stock', 'dismiss');
+SELECT sweep(), idem_settle('orders@2', 'stock', 'letter', 'dismiss');
 
 -- an attempt sends in the transaction that completes it
 SELECT (idem_begin('pay', 'stock')).outcome, idem_send('a', '');
@@ -142,19 +133,16 @@ SELECT idem_claim('no attempt', 'stock'), idem_fail('no attempt', 'stock', 'no b
 -- a committed message is returned to a transaction that has updated it, or has stored others
 SELECT idem_claim('earlier', 'stock'), idem_send('earlier', '') AS earlier \gset
 BEGIN;
-SELECT idem_unsent_fail(:'earlier', 'refused', retry => false);
-SELECT destination FROM idem_unsent('earlier', 'stock');
+UPDATE idem_outbox SET destination = destination;
+SELECT destination FROM idem_unsent_ready('earlier', 'stock');
 SELECT idem_claim('later', 'stock'), idem_send('later', '') IS NOT NULL AS sent;
-SELECT destination FROM idem_unsent('earlier', 'stock');
+SELECT destination FROM idem_unsent_ready('earlier', 'stock');
 COMMIT;
--- it is parked now, which only idem_unsent_ready() respects
-SELECT (SELECT count(*) FROM idem_unsent('earlier', 'stock')) AS unsent,
-	   (SELECT count(*) FROM idem_unsent_ready('earlier', 'stock')) AS ready;
 -- the clock may have been ahead when it was stored
 UPDATE idem_outbox SET stored_at = now() + interval '1 day' WHERE destination = 'earlier';
 BEGIN;
 SELECT idem_claim('latest', 'stock'), idem_send('latest', '') IS NOT NULL AS sent;
-SELECT destination FROM idem_unsent('earlier', 'stock');
+SELECT destination FROM idem_unsent_ready('earlier', 'stock');
 ROLLBACK;
 SELECT idem_sent(ARRAY(SELECT id FROM idem_outbox));
 
@@ -187,7 +175,7 @@ SELECT count(idem_send(repeat('d', 1024), convert_to(repeat('b', 16777216), 'UTF
 					   jsonb_build_object('h', repeat('h', 1000000))));
 COMMIT;
 SELECT length(destination), md5(body) = md5(repeat('b', 16777216)) AS body, length(headers ->> 'h')
-FROM idem_unsent('large', 'stock');
+FROM idem_unsent_ready('large', 'stock');
 SELECT idem_claim('bad', 'stock'), idem_send('a', body || 'b'::bytea) FROM idem_outbox;
 SELECT sweep();
 SELECT idem_claim('bad', 'stock'), idem_send('a', '', jsonb_build_object('h', repeat('h', 1048576)));
@@ -197,36 +185,27 @@ SELECT idem_claim('bad', 'stock'), idem_send('', '');
 SELECT idem_claim('bad', 'stock'), idem_send(repeat('d', 1025), '');
 SELECT idem_claim('bad', 'stock'), idem_send('a', '', NULL, '');
 SELECT idem_claim('bad', 'stock'), idem_send('a', '', NULL, 1.5);
-SELECT idem_unsent(NULL::text, 'stock');
-SELECT idem_unsent('m-1', NULL);
-SELECT idem_unsent_next('stock', 0);
-SELECT idem_unsent_next('stock', NULL);
-SELECT idem_unsent_next('stock', 1, '-1 s');
-SELECT idem_unsent_next('stock', 1, NULL);
+SELECT idem_unsent_ready(NULL::text, 'stock');
+SELECT idem_unsent_ready('m-1', NULL);
 SELECT idem_sent(NULL);
 SELECT idem_sent('{NULL}');
 SELECT idem_sent(ARRAY[ARRAY[gen_random_uuid()]]);
 SET default_transaction_read_only = on;
-SELECT count(*) FROM idem_unsent('m-1', 'stock');
+SELECT count(*) FROM idem_unsent_ready('m-1', 'stock');
 SELECT idem_send('a', '');
-SELECT idem_unsent_next('stock');
 SELECT idem_sent('{}');
 RESET default_transaction_read_only;
 
 -- old messages need attention, and can be dismissed
 SELECT idem_claim('old', 'stock', '\x01'), idem_send('a', '') <> idem_send('b', '') AS sent;
-SELECT idem_resolve('old', 'stock', 'dismiss'), (SELECT count(*) FROM idem_attention);
+SELECT idem_settle('old', 'stock', 'unsent', 'dismiss'), (SELECT count(*) FROM idem_attention);
 SELECT idem_age('2 hours');
 SELECT reason, message_id, consumer, age > '2 hours' AS age, resolve FROM idem_attention;
--- a mismatch of the same message is dismissed first, and alone
-SELECT idem_claim('old', 'stock', '\x02');
-SELECT idem_resolve('old', 'stock', 'dismiss');
-SELECT reason FROM idem_attention;
 
 -- only the consumer's owner reads, deletes and sends
 \set VERBOSITY terse
 CREATE ROLE regress_idem_sender;
-GRANT EXECUTE ON FUNCTION idem_send, idem_unsent, idem_unsent_next, idem_sent TO regress_idem_sender;
+GRANT EXECUTE ON FUNCTION idem_send, idem_unsent_ready, idem_sent TO regress_idem_sender;
 SELECT array_agg(id) AS ids FROM idem_outbox \gset
 BEGIN;
 SELECT idem_claim('theirs', 'stock');
@@ -234,14 +213,13 @@ SET LOCAL ROLE regress_idem_sender;
 SELECT idem_send('a', '');
 ROLLBACK;
 SET ROLE regress_idem_sender;
-SELECT idem_unsent('old', 'stock');
-SELECT idem_unsent_next('stock');
+SELECT idem_unsent_ready('old', 'stock');
 SELECT idem_sent(:'ids');
 SELECT count(*) FROM idem_outbox;
 RESET ROLE;
 SELECT idem_register('stock', owner => 'regress_idem_sender');
 SET ROLE regress_idem_sender;
-SELECT destination FROM idem_unsent('old', 'stock');
+SELECT destination FROM idem_unsent_ready('old', 'stock');
 RESET ROLE;
 -- an operator can see what a dismissal would delete
 SELECT idem_grant('regress_idem_sender', 'operator');
@@ -256,7 +234,7 @@ ROLLBACK;
 
 CALL idem_unregister('stock', unfinished => true);
 CALL idem_unregister('mail');
-SELECT idem_resolve('old', 'stock', 'dismiss');
+SELECT idem_settle('old', 'stock', 'unsent', 'dismiss');
 TABLE stored;
 CALL idem_unregister('stock');
 

@@ -33,7 +33,7 @@ SELECT idem_settle('d', 'c', 'letter', 'dismiss'), idem_claim('d', 'c');
 -- a dismissed letter is never processed, even if it admitted a copy
 SELECT idem_fail('replayed', 'c', 'bug', 'x', NULL, '\x01'), idem_settle('replayed', 'c', 'letter', 'replay');
 SELECT idem_fail('bare', 'c', 'bug', NULL), idem_receive('received', 'c', 'x');
-SELECT idem_settle('replayed', 'c', 'letter', 'dismiss'), idem_resolve('bare', 'c', 'dismiss'),
+SELECT idem_settle('replayed', 'c', 'letter', 'dismiss'), idem_settle('bare', 'c', 'letter', 'dismiss'),
 	   idem_settle('received', 'c', 'letter', 'dismiss');
 SELECT idem_claim(id, 'c'), idem_claim_retry(id, 'c') FROM unnest('{replayed,bare,received}'::text[]) id;
 SELECT idem_claim('replayed', 'c', '\x02'), idem_settle('replayed', 'c', 'mismatch 02', 'dismiss');

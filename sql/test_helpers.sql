@@ -23,7 +23,7 @@ SELECT outcome FROM idem_begin('running', 'c');
 SELECT idem_age('1 min');
 SELECT outcome FROM idem_begin('running', 'c');
 RESET ROLE;
-SELECT idem_resolve('dead', 'c', 'complete');
+SELECT idem_settle('dead', 'c', 'attempt 1', 'complete');
 
 -- every time moves by the same amount, whatever the calendar does
 CREATE VIEW times AS

@@ -26,7 +26,7 @@ TABLE remaining;
 SELECT destination FROM idem_unsent_lease('c');
 
 -- forgetting their claim deletes none
-SELECT idem_resolve('m', 'c', 'forget');
+SELECT idem_forget('m', 'c');
 TABLE remaining;
 
 -- dismiss deletes the untried ones too, and says so
@@ -62,7 +62,7 @@ SELECT resolve FROM idem_attention WHERE message_id = 'effect:redo';
 SELECT bool_or(idem_settle('effect:' || action, 'c', 'attempt 2', action)) FROM actions;
 SELECT count(*) FROM idem_outbox WHERE parked;
 
--- only done and redo delete or release the message
+-- complete and done delete the message, so that nothing performs it again; redo releases it
 SELECT bool_and(idem_settle('effect:' || action, 'c', 'attempt 1', action)) FROM actions;
 TABLE remaining;
 SELECT destination, error FROM idem_unsent_lease('c', effects => true);
@@ -75,14 +75,17 @@ SELECT outcome FROM unnest(ARRAY[:'effect', 'plain']) id, idem_begin(id, 'c', le
 SELECT idem_settle(:'effect', 'c', 'attempt 1', 'done'), idem_settle('plain', 'c', 'attempt 1', 'done');
 TABLE remaining;
 
--- after complete, each kind of replay deletes the message and logs its key
+-- Version 1.x kept the message after complete, and marked it.  Each kind of replay deletes it and logs its key.
 TRUNCATE idem_outbox, idem_resolution;
+CREATE PROCEDURE complete_as_before(key text) LANGUAGE sql AS $$
+	SELECT idem_complete('effect:' || key, 'c', attempt => 1);
+	UPDATE idem_outbox SET headers = jsonb_set(headers, '{$idem_send, happened}', to_jsonb(id)) WHERE destination = key
+$$;
 CREATE TABLE completed AS
 SELECT way, idem_enqueue('c', way, '', jsonb_build_object('$idem_send', jsonb_build_object('idempotency_key', way)))::text AS claim
 FROM unnest('{cause,consumer,entry,forgotten,id}'::text[]) way;
 SELECT outcome, refuse(way) FROM completed, idem_begin('effect:' || way, 'c', lease => '0');
-SELECT bool_and(idem_settle('effect:' || way, 'c', 'attempt 1', 'complete')) FROM completed WHERE way <> 'id';
-SELECT idem_resolve('effect:id', 'c', 'complete');
+SELECT format('CALL complete_as_before(%L)', way) FROM completed \gexec
 SELECT count(*) FROM idem_outbox WHERE parked;
 SELECT idem_settle_cause('c', 'unsent', 'refused cause', 'replay');
 SELECT idem_settle(claim, 'c', 'unsent', 'replay') FROM completed WHERE way = 'entry';
@@ -101,7 +104,8 @@ SELECT message_id FROM idem_resolution WHERE entry = 'effect' ORDER BY 1;
 TRUNCATE idem_outbox;
 SELECT idem_enqueue('c', 'begun', '', '{"$idem_send": {"idempotency_key": "begun"}}') IS NOT NULL;
 SELECT outcome, refuse('begun') FROM idem_begin('effect:begun', 'c', lease => '0');
-SELECT idem_settle('effect:begun', 'c', 'attempt 1', 'complete'), idem_forget('effect:begun', 'c');
+CALL complete_as_before('begun');
+SELECT idem_forget('effect:begun', 'c');
 SELECT outcome FROM idem_begin('effect:begun', 'c', lease => '1 hour');
 SELECT idem_replay('c');
 SELECT destination, headers -> '$idem_send' ? 'happened' FROM idem_outbox;
@@ -147,15 +151,13 @@ SELECT idem_seen('effect:one', 'd');
 TRUNCATE idem_resolution;
 CREATE TABLE sent AS
 SELECT key, idem_enqueue('d', key, '', marked(key) #- '{$idem_send, ordering_key}')::text AS claim
-FROM unnest('{skip,dismiss,resolve,cause,replay}'::text[]) key;
+FROM unnest('{skip,dismiss,cause,replay}'::text[]) key;
 SELECT bool_and(refuse(key)) FROM sent;
 SELECT bool_and(idem_settle(claim, 'd', 'unsent', key)) FROM sent WHERE key IN ('skip', 'dismiss', 'replay');
-SELECT idem_resolve(claim, 'd', 'dismiss') FROM sent WHERE key = 'resolve';
 SELECT idem_settle_cause('d', 'unsent', 'refused cause', 'dismiss');
 SELECT idem_sent(ARRAY(SELECT id FROM idem_outbox));
-SELECT idem_fail(id, 'd', 'down', 'x') FROM unnest('{settled,resolved}'::text[]) id;
-SELECT idem_settle('settled', 'd', 'letter', 'dismiss'), idem_resolve('resolved', 'd', 'dismiss');
-SELECT idem_claim('recent2', 'd', '\x01'), idem_claim('recent2', 'd', '\x02'), idem_resolve('recent2', 'd', 'dismiss');
+SELECT idem_fail('settled', 'd', 'down', 'x'), idem_settle('settled', 'd', 'letter', 'dismiss');
+SELECT idem_claim('recent2', 'd', '\x01'), idem_claim('recent2', 'd', '\x02'), idem_settle('recent2', 'd', 'mismatch 02', 'dismiss');
 SELECT coalesce(key, message_id), entry, action FROM idem_resolution LEFT JOIN sent ON claim = message_id ORDER BY 2, 1;
 
 -- erasing a message leaves its effects' keys, and unregistering is logged
@@ -171,5 +173,6 @@ DROP VIEW remaining;
 DROP FUNCTION refuse, marked;
 DROP TABLE actions, completed, sent;
 DROP OWNED BY regress_idem_discarder;
+DROP PROCEDURE complete_as_before;
 DROP EXTENSION idem_inbox;
 DROP ROLE regress_idem_discarder;

@@ -39,7 +39,7 @@ SELECT format('CREATE TRIGGER idem_audit AFTER INSERT OR UPDATE OR DELETE ON %s 
 FROM unnest('{idem_consumer,idem_ring,idem_letter,idem_resolution}'::text[]) t \gexec
 SELECT idem_register('d', lease => '1 min');
 SELECT idem_dead('m-1', 'c', 'poison');
-SELECT idem_resolve('m-1', 'c', 'dismiss');
+SELECT idem_settle('m-1', 'c', 'letter', 'dismiss');
 SELECT idem_maintain();
 ROLLBACK;
 

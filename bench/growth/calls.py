@@ -124,8 +124,6 @@ CALLS = [
         "SELECT idem_correct('m', :c, :body, :json)",
         "SELECT idem_dead('m', :c, 'failed')",
     ),
-    Call("idem_retry_next", JSON, "SELECT * FROM idem_retry_next(:c)", REPLAYED),
-    Call("idem_retry_next", BODIES, "SELECT * FROM idem_retry_next(:c)", RECEIVE),
     Call("idem_retry_take", JSON, "SELECT * FROM idem_retry_take(:c)", REPLAYED),
     Call("idem_retry_take", BODIES, "SELECT * FROM idem_retry_take(:c)", RECEIVE),
     Call(
@@ -149,11 +147,7 @@ CALLS = [
     ),
     Call("idem_enqueue", MESSAGES, "SELECT idem_enqueue(:c, 'queue', :body, :json)"),
     Call("idem_enqueue_text", (*JSON, TEXT), "SELECT idem_enqueue_text(:c, 'queue', :text, :json)"),
-    Call("idem_unsent", MESSAGES, "SELECT * FROM idem_unsent('m', :c)", SENT),
     Call("idem_unsent_ready", MESSAGES, "SELECT * FROM idem_unsent_ready('m', :c)", SENT),
-    Call(
-        "idem_unsent_next", MESSAGES, "SELECT * FROM idem_unsent_next(:c, older_than => '0')", SENT
-    ),
     Call(
         "idem_unsent_take", MESSAGES, "SELECT * FROM idem_unsent_take(:c, older_than => '0')", SENT
     ),
@@ -215,16 +209,8 @@ CALLS = [
         "SELECT * FROM idem_takeover_next(:c, :count)",
         "SELECT idem_begin(id, :c, lease => '1 ms') FROM unnest(:ids) id",
     ),
-    Call("idem_retry_next", LISTS, "SELECT * FROM idem_retry_next(:c, :count)", ALL_RECEIVED),
     Call("idem_retry_take", LISTS, "SELECT * FROM idem_retry_take(:c, :count)", ALL_RECEIVED),
-    Call("idem_unsent", LISTS, "SELECT * FROM idem_unsent('m', :c)", ALL_SENT),
     Call("idem_unsent_ready", LISTS, "SELECT * FROM idem_unsent_ready('m', :c)", ALL_SENT),
-    Call(
-        "idem_unsent_next",
-        LISTS,
-        "SELECT * FROM idem_unsent_next(:c, :count, older_than => '0')",
-        ALL_ENQUEUED,
-    ),
     Call(
         "idem_unsent_take",
         LISTS,

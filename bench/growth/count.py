@@ -29,7 +29,8 @@ jit = off
 # The public functions and views that need a row.
 SUBJECTS = r"""
 SELECT proname FROM pg_proc
-WHERE proname ~ '^idem_' AND concat(pg_get_function_arguments(oid), pg_get_function_result(oid)) ~
+WHERE proname ~ '^idem_' AND obj_description(oid, 'pg_proc') !~ '^internal: removed'
+  AND concat(pg_get_function_arguments(oid), pg_get_function_result(oid)) ~
       'json|\m(body|payload|headers|ids|message_ids|stream_positions) '
 UNION
 SELECT relname FROM pg_class c JOIN pg_attribute ON attrelid = c.oid

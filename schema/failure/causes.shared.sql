@@ -151,36 +151,3 @@ BEGIN
 	WHERE cause IS NOT NULL AND settled_at IS NULL AND received IS NULL;
 	UPDATE @private@.idem_outbox SET cause = @private@._idem_cause(error) WHERE cause IS NOT NULL;
 END $$;
-
--- The cause as version 1.4 spelled it, which a script may still pass; see _idem_settle_cause().
-CREATE OR REPLACE FUNCTION @private@._idem_older_cause(error text) RETURNS text
-LANGUAGE plpgsql IMMUTABLE STRICT SET standard_conforming_strings = on AS $$
-DECLARE
-	number CONSTANT text := '[-A-Za-z0-9_]*[0-9][-A-Za-z0-9_]*';
-	details CONSTANT text := '(\\(n|u000[ad]))+' ||
-		'(DETAIL:|HINT:|CONTEXT:|LINE [0-9]|POSITION:|[[]SQL:|params:).*';
-	-- It would take up half of the cause.
-	ef_core_preamble CONSTANT text :=
-		'An error occurred while saving the entity changes. See the inner exception for details. ';
-	line text COLLATE "C" := ltrim(left(error, 1000), chr(10) || chr(13) || ' ');
-BEGIN
-	line := rtrim(split_part(line, chr(10), 1), chr(13) || ' ');
-	line := regexp_replace(line, details, '');
-	line := replace(line, ef_core_preamble, '');
-	line := replace(line, '\u000a', ' ');
-	line := replace(line, '\''', '''');
-	line := regexp_replace(line, '(constraint |column )"([^"]*)"', '\1\2', 'g');
-	line := regexp_replace(line, '"[^"]*"', '"*"', 'g');
-	line := regexp_replace(line, '(^|[^A-Za-z0-9])''[^'']*''', '\1''*''', 'g');
-	line := regexp_replace(line, '[^ (<=]+@[^ )>,]+', '*', 'g');
-	line := regexp_replace(line, number || '([.,:]' || number || ')*', '*', 'g');
-	RETURN left(line, 200);
-END $$;
-
--- Whether an older version gave an error this cause.  Version 1.5 read only a trace's first line.
-CREATE OR REPLACE FUNCTION @private@._idem_had_cause(error text, cause text) RETURNS bool
-LANGUAGE plpgsql IMMUTABLE STRICT AS $$
-BEGIN
-	RETURN @private@._idem_older_cause(error) = cause OR
-		strpos(error, E'\n') > 0 AND @private@._idem_cause(split_part(error, E'\n', 1)) = cause;
-END $$;

@@ -21,7 +21,7 @@ BEGIN
 		EXECUTE format('UPDATE %s SET consumer_id = 0 WHERE false', relation);
 		EXECUTE format('DELETE FROM %s WHERE false', relation);
 	END LOOP;
-	PERFORM @private@._idem_retry_next(nobody, 1);
+	PERFORM @private@._idem_retry_take(nobody, 1, interval '0', NULL::int);
 	PERFORM @private@._idem_take(nobody, 1, interval '0', interval '0', bigint '1');
 
 	IF EXISTS (SELECT FROM pg_trigger

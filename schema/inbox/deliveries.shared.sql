@@ -55,10 +55,6 @@ DECLARE
 	parsed jsonb;
 BEGIN
 	BEGIN
-		-- Some drivers send JSON as bytea if the program holds it as bytes.
-		IF starts_with(given, '\x') THEN
-			given := convert_from(given::bytea, 'UTF8');
-		END IF;
 		-- PHP and Go encode an empty map in these ways.
 		IF given IN ('', '[]', 'null') THEN
 			RETURN NULL;

@@ -1,7 +1,60 @@
 --
--- The private functions of version 1.3, as stubs.  After GRANT ... ON ALL FUNCTIONS a dump
--- of that version names them, and restoring it would fail without them.
+-- Stubs of the functions that have been removed.  A dump grants on functions by name, so
+-- restoring it would fail without them.  Their symbols are in src/legacy/retired.c.
 --
+CREATE FUNCTION idem_retry_next(
+	consumer text, how_many int4 DEFAULT 10,
+	OUT message_id text, OUT body bytea, OUT headers jsonb, OUT payload jsonb, OUT failures int4, OUT reason text
+) RETURNS SETOF record
+	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE ROWS 10;
+COMMENT ON FUNCTION idem_retry_next(text, int4) IS
+'internal: removed, and raises 0A000; use idem_retry_take()';
+REVOKE ALL ON FUNCTION idem_retry_next(text, int4) FROM PUBLIC;
+
+CREATE FUNCTION idem_unsent(message_id anycompatible, consumer text,
+	OUT id uuid, OUT destination text, OUT body bytea, OUT headers jsonb,
+	OUT message_id text, OUT stored_at timestamptz
+) RETURNS SETOF record
+	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE ROWS 1;
+COMMENT ON FUNCTION idem_unsent(anycompatible, text) IS
+'internal: removed, and raises 0A000; use idem_unsent_ready()';
+REVOKE ALL ON FUNCTION idem_unsent(anycompatible, text) FROM PUBLIC;
+
+CREATE FUNCTION idem_unsent_next(
+	consumer text, how_many int4 DEFAULT 100, older_than interval DEFAULT '1 min',
+	OUT id uuid, OUT destination text, OUT body bytea, OUT headers jsonb,
+	OUT message_id text, OUT stored_at timestamptz
+) RETURNS SETOF record
+	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE ROWS 100;
+COMMENT ON FUNCTION idem_unsent_next(text, int4, interval) IS
+'internal: removed, and raises 0A000; use idem_unsent_take()';
+REVOKE ALL ON FUNCTION idem_unsent_next(text, int4, interval) FROM PUBLIC;
+
+CREATE FUNCTION idem_resolve(message_id anycompatible, consumer text, action text)
+	RETURNS bool
+	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
+COMMENT ON FUNCTION idem_resolve(anycompatible, text, text) IS
+'internal: removed, and raises 0A000; use idem_settle()';
+REVOKE ALL ON FUNCTION idem_resolve(anycompatible, text, text) FROM PUBLIC;
+
+CREATE FUNCTION idem_filter_rows(
+	OUT generation int4, OUT state text, OUT bytes int8
+) RETURNS SETOF record
+	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
+COMMENT ON FUNCTION idem_filter_rows() IS
+'internal: removed, and raises 0A000; use the view idem_segments';
+REVOKE ALL ON FUNCTION idem_filter_rows() FROM PUBLIC;
+
+CREATE FUNCTION idem_filter_denies(
+	generation int4, consumer text, message_id anycompatible
+) RETURNS bool
+	AS 'MODULE_PATHNAME', 'idem_filter_denies_sql'
+	LANGUAGE C VOLATILE PARALLEL UNSAFE;
+COMMENT ON FUNCTION idem_filter_denies(int4, text, anycompatible) IS
+'internal: removed, and raises 0A000; use idem_seen()';
+REVOKE ALL ON FUNCTION idem_filter_denies(int4, text, anycompatible) FROM PUBLIC;
+
+-- The private functions of version 1.3, which its dumps name after GRANT ... ON ALL FUNCTIONS.
 DO $$
 DECLARE
 	script_path pg_catalog.text := pg_catalog.current_setting('search_path');

@@ -21,7 +21,7 @@ BEGIN
 			application_name text,
 			client_addr		text,
 			fingerprint		bytea,
-			offered			bytea,			-- the fingerprint that idem_retry_next() returned last
+			offered			bytea,			-- the fingerprint of the content that was taken last
 			headers			jsonb,
 			payload			jsonb,
 			body			bytea,

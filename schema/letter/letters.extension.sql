@@ -82,15 +82,6 @@ COMMENT ON FUNCTION idem_fail(anycompatible, text, text, bytea, jsonb, bytea, bo
 'advanced: after a rollback: stores a message as a dead letter that idem_retry_take() offers on a schedule, or parks it if retry is false; for an open letter, updates the reason. False if the message has been processed. Without a body, its next copy is claimed. Errors: 22004 without a reason, 54000 for a body above 16 MB or headers above 1 MB, 55000 for an unfinished attempt, else as idem_claim()';
 REVOKE ALL ON FUNCTION idem_fail(anycompatible, text, text, bytea, jsonb, bytea, bool) FROM PUBLIC;
 
-CREATE FUNCTION idem_retry_next(
-	consumer text, how_many int4 DEFAULT 10,
-	OUT message_id text, OUT body bytea, OUT headers jsonb, OUT payload jsonb, OUT failures int4, OUT reason text
-) RETURNS SETOF record
-	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE ROWS 10;
-COMMENT ON FUNCTION idem_retry_next(text, int4) IS
-'superseded: use idem_retry_take(). Takes due dead letters without a lease, and so does not notice a process that died';
-REVOKE ALL ON FUNCTION idem_retry_next(text, int4) FROM PUBLIC;
-
 CREATE FUNCTION idem_claim_retry(message_id anycompatible, consumer text, max_wait interval DEFAULT NULL)
 	RETURNS idem_outcome
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;

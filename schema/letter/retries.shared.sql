@@ -1,9 +1,9 @@
 ---- Taking letters for a retry
 
 -- Counts a try of each locked letter and schedules the next, so that a crash needs no
--- repair.  A try after retry_until is the last.  lease: NULL for none.
+-- repair.  A try after retry_until is the last.
 --
--- The fifth leased try in a row is parked in advance, and a report takes that back.
+-- The fifth unreported try in a row is parked in advance, and a report takes that back.
 -- The processes of those five are then presumed dead, and no longer pending.
 --
 -- The letters are given by TID.  For an array of ids, a plan made while the table was
@@ -12,7 +12,7 @@ CREATE OR REPLACE FUNCTION @private@._idem_start_tries(
 	letters tid[], moment timestamptz, schedule @private@.idem_consumer, lease interval)
 RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-	parks_after int := CASE WHEN lease IS NOT NULL THEN 4 END;
+	parks_after CONSTANT int := 4;
 BEGIN
 	UPDATE @private@.idem_letter
 	SET failures = failures + 1, last_at = moment,
@@ -22,7 +22,7 @@ BEGIN
 					  ELSE moment + greatest(lease, @private@._idem_jitter(
 						  @private@._idem_next_delay(schedule, delay), delay IS NULL)) END,
 		leased_until = moment + lease,
-		unreported = CASE WHEN lease IS NOT NULL THEN coalesce(unreported, 0) + 1 END,
+		unreported = coalesce(unreported, 0) + 1,
 		pending = CASE WHEN unreported >= parks_after THEN 0 ELSE coalesce(pending, 0) + 1 END,
 		-- While an earlier try is pending, it has failed or may yet claim older content.
 		received = CASE WHEN pending > 0 THEN NULL ELSE received END,
@@ -177,15 +177,6 @@ BEGIN
 		how_many := how_many - cardinality(taken);
 		EXIT WHEN how_many = 0 OR bytes > @private@._idem_max_batch_bytes() OR NOT has_skipped;
 	END LOOP;
-END $$;
-
--- idem_retry_next()
-CREATE OR REPLACE FUNCTION @private@._idem_retry_next(c int, how_many int)
-RETURNS TABLE (message_id text, body bytea, headers jsonb, payload jsonb, failures int, reason text)
-LANGUAGE plpgsql AS $$
-BEGIN
-	RETURN QUERY SELECT t.message_id, t.body, t.headers, t.payload, t.failures, t.reason
-	FROM @private@._idem_take_letters(c, how_many, NULL::interval, NULL::int) t;
 END $$;
 
 -- idem_retry_take()

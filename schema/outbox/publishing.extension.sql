@@ -1,15 +1,6 @@
 --
 -- Publishing outgoing messages; see the shared SQL
 --
-CREATE FUNCTION idem_unsent(message_id anycompatible, consumer text,
-	OUT id uuid, OUT destination text, OUT body bytea, OUT headers jsonb,
-	OUT message_id text, OUT stored_at timestamptz
-) RETURNS SETOF record
-	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE ROWS 1;
-COMMENT ON FUNCTION idem_unsent(anycompatible, text) IS
-'superseded: use idem_unsent_ready(). Returns the unsent messages of a claim, but ignores parking, relays and streams';
-REVOKE ALL ON FUNCTION idem_unsent(anycompatible, text) FROM PUBLIC;
-
 CREATE FUNCTION idem_unsent_ready(message_id anycompatible, consumer text,
 	OUT id uuid, OUT destination text, OUT body bytea, OUT headers jsonb,
 	OUT message_id text, OUT stored_at timestamptz
@@ -89,13 +80,3 @@ CREATE FUNCTION idem_unsent_fail(id uuid, reason text, retry bool DEFAULT true) 
 COMMENT ON FUNCTION idem_unsent_fail(uuid, text, bool) IS
 'advanced: records why a message could not be published, and parks it if retry is false; false if the id is unknown';
 REVOKE ALL ON FUNCTION idem_unsent_fail(uuid, text, bool) FROM PUBLIC;
-
-CREATE FUNCTION idem_unsent_next(
-	consumer text, how_many int4 DEFAULT 100, older_than interval DEFAULT '1 min',
-	OUT id uuid, OUT destination text, OUT body bytea, OUT headers jsonb,
-	OUT message_id text, OUT stored_at timestamptz
-) RETURNS SETOF record
-	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE ROWS 100;
-COMMENT ON FUNCTION idem_unsent_next(text, int4, interval) IS
-'superseded: use idem_unsent_take(). Locks a consumer''s oldest unsent messages until the commit, and ignores failures and streams';
-REVOKE ALL ON FUNCTION idem_unsent_next(text, int4, interval) FROM PUBLIC;

@@ -1,26 +1,7 @@
 ---- Publishing
 
--- "+ 0" keeps the planner from idem_outbox_age.
-CREATE OR REPLACE FUNCTION @schema@._idem_unsent(c @schema@.idem_consumer, claim_id text)
-RETURNS SETOF @schema@.idem_outbox LANGUAGE plpgsql AS $$
-BEGIN
-	RETURN QUERY SELECT * FROM @schema@.idem_outbox
-	WHERE message_id = claim_id COLLATE "C" AND consumer_id + 0 = c.consumer_id
-	  AND ordering_key IS NULL AND NOT @schema@._idem_stored_here(xmin, stored_at)
-	ORDER BY stored_at;
-END $$;
-
--- In SQL, because PL/pgSQL refuses an argument and a result column of the same name.
-CREATE OR REPLACE FUNCTION @schema@.idem_unsent(
-	message_id anycompatible, consumer text, OUT id uuid, OUT destination text, OUT body bytea,
-	OUT headers jsonb, OUT message_id text, OUT stored_at timestamptz)
-RETURNS SETOF record ROWS 1 LANGUAGE sql @definer@ AS $$
-	SELECT u.id, u.destination, u.body, u.headers, u.message_id, u.stored_at
-	FROM (SELECT @id@ AS claim_id OFFSET 0) argument,
-		 @schema@._idem_unsent(@schema@._idem_get_consumer(consumer), claim_id) u
-$$;
-
 -- Most claims have only new messages and belong to no stream, which needs no shared query.
+-- "+ 0" keeps the planner from idem_outbox_age.
 CREATE OR REPLACE FUNCTION @schema@._idem_unsent_ready(claim text, consumer text)
 RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id text, stored_at timestamptz)
 LANGUAGE plpgsql AS $$
@@ -42,6 +23,7 @@ BEGIN
 	END IF;
 END $$;
 
+-- In SQL, because PL/pgSQL refuses an argument and a result column of the same name.
 -- The body is planned on every call, so it is as short as it can be.
 CREATE OR REPLACE FUNCTION @schema@.idem_unsent_ready(
 	message_id anycompatible, consumer text, OUT id uuid, OUT destination text, OUT body bytea,
@@ -74,46 +56,6 @@ BEGIN
 	RETURN @schema@._idem_unsent_fail((
 		SELECT (@schema@._idem_get_consumer(c.name)).consumer_id
 		FROM @schema@.idem_outbox o JOIN @schema@.idem_consumer c USING (consumer_id) WHERE o.id = id), id, reason, retry);
-END $$;
-
-CREATE OR REPLACE FUNCTION @schema@.idem_unsent_next(
-	consumer text, how_many int DEFAULT 100, older_than interval DEFAULT '1 min',
-	OUT id uuid, OUT destination text, OUT body bytea, OUT headers jsonb,
-	OUT message_id text, OUT stored_at timestamptz)
-RETURNS SETOF record ROWS 100 LANGUAGE plpgsql @definer@ SET enable_sort = off AS $$
-DECLARE
-	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_unsent_next');
-	until timestamptz := clock_timestamp();
-	skipped text[] := '{}';
-	candidate record;
-BEGIN
-	IF how_many IS NULL OR older_than IS NULL THEN
-		RAISE null_value_not_allowed USING MESSAGE = 'how_many and older_than must not be null',
-			HINT = 'Omit them for the defaults.';
-	ELSIF how_many <= 0 OR older_than < '0' THEN
-		RAISE invalid_parameter_value USING
-			MESSAGE = 'how_many must be positive, and older_than must not be negative',
-			HINT = 'Omit them for the defaults.';
-	END IF;
-	until := until - make_interval(secs => extract(epoch FROM least(older_than, '1000 years'))::float8);
-	FOR candidate IN SELECT o.id, o.message_id, o.ordering_key, o.xmin, o.stored_at FROM @schema@.idem_outbox o
-					 WHERE o.consumer_id = c.consumer_id AND o.stored_at <= until ORDER BY o.stored_at LOOP
-		CONTINUE WHEN @schema@._idem_stored_here(candidate.xmin, candidate.stored_at);
-		IF candidate.ordering_key IS NULL THEN
-			CONTINUE WHEN candidate.message_id = ANY (skipped);
-		ELSE
-			CONTINUE WHEN NOT @schema@._idem_leads_key(c.consumer_id, candidate.ordering_key, candidate.id);
-		END IF;
-		RETURN QUERY SELECT o.id, o.destination, o.body, o.headers, o.message_id, o.stored_at
-		FROM @schema@.idem_outbox o WHERE o.id = candidate.id FOR UPDATE SKIP LOCKED;
-		IF FOUND THEN
-			how_many := how_many - 1;
-			EXIT WHEN how_many = 0;
-		ELSIF candidate.ordering_key IS NULL THEN
-			-- The claim's later messages must not overtake this one.
-			skipped := skipped || candidate.message_id;
-		END IF;
-	END LOOP;
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_sent(ids uuid[])

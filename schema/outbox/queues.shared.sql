@@ -68,17 +68,6 @@ CREATE OR REPLACE FUNCTION @private@._idem_try_lock_key(c int, key text) RETURNS
 RETURN key IS NULL OR
 	pg_try_advisory_xact_lock(hashtext('idem_outbox') # c, hashtext(key COLLATE "C") & 1023);
 
--- For idem_unsent_next(): whether a keyed message is first, and nobody has it.
-CREATE OR REPLACE FUNCTION @private@._idem_leads_key(c int, key text, message uuid)
-RETURNS bool LANGUAGE plpgsql AS $$
-BEGIN
-	IF NOT @private@._idem_try_lock_key(c, key) THEN
-		RETURN false;
-	END IF;
-	RETURN EXISTS (SELECT FROM @private@._idem_front(c, key, NULL::text, NULL::text, 1)
-				   WHERE id = message AND (leased_until > clock_timestamp()) IS NOT TRUE);
-END $$;
-
 CREATE OR REPLACE FUNCTION @private@._idem_is_held(held bool, due_at timestamptz, parked bool)
 RETURNS bool LANGUAGE sql IMMUTABLE
 RETURN (held OR due_at = 'infinity' AND parked IS NULL) IS TRUE;

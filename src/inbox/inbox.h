@@ -19,9 +19,6 @@ extern void idem_note_resolution(const IdemCall *call, const char *entry,
 extern void idem_note_summary(const IdemCall *call, const char *entry,
 							  const char *action, bool changed, const char *summary);
 
-/* settle.c */
-extern void idem_call_mark_happened(IdemCall *call);
-
 /* forget.c */
 extern bool idem_call_forget(IdemCall *call);
 extern bool idem_forget_if(IdemCall *call, IdemRecord *record,

@@ -11,29 +11,9 @@
 #include "funcapi.h"
 
 /*
- * idem_retry_next(consumer text, how_many int)
- *		→ setof (message_id text, body bytea, headers jsonb, payload jsonb,
- *				 failures int, reason text)
- */
-PG_FUNCTION_INFO_V1(idem_retry_next);
-Datum
-idem_retry_next(PG_FUNCTION_ARGS)
-{
-	IdemCall	call;
-
-	InitMaterializedSRF(fcinfo, 0);
-	idem_call_start(&call, "idem_retry_next()", fcinfo, -1, 0, true);
-	idem_shared_rows("_idem_retry_next",
-					 IDEM_ARGS(IDEM_INT_ARG(idem_call_consumer_id(&call)), IDEM_CALLERS_ARG(INT4OID, 1)),
-					 (ReturnSetInfo *) fcinfo->resultinfo);
-	idem_call_end(&call);
-
-	return (Datum) 0;
-}
-
-/*
  * idem_retry_take(consumer text, how_many int, lease interval, max_unreported int)
- *		→ as idem_retry_next(), with is_last bool and was_reported bool
+ *		→ setof (message_id text, body bytea, headers jsonb, payload jsonb,
+ *				 failures int, reason text, is_last bool, was_reported bool)
  */
 PG_FUNCTION_INFO_V1(idem_retry_take);
 Datum

@@ -81,11 +81,6 @@ store(const IdemKey *key, const IdemFailure *failure)
 	const char *kind = failure->kind == IDEM_KIND_POSITION ? "position"
 	: failure->kind == IDEM_KIND_TWO_PHASE ? "attempt" : "message";
 
-	if (!idem_shared_is_usable())
-	{
-		idem_quarantine_dead(key, details);
-		return true;
-	}
 	return idem_shared_bool("_idem_store_letter",
 							IDEM_ARGS(IDEM_KEY_ARGS(key), IDEM_TEXT_ARG(kind),
 									  IDEM_DATUM_ARG(JSONBOID, details, false),
@@ -125,7 +120,7 @@ idem_dead_record(const IdemClaim *claim, IdemFailure *failure, bool claimable)
 {
 	IdemRecord	record;
 
-	if (idem_shared_is_usable() && idem_record_find(&claim->key, &record))
+	if (idem_record_find(&claim->key, &record))
 	{
 		if (!record.isnull[IDEM_ATTEMPT])
 			failure->kind = IDEM_KIND_TWO_PHASE;

@@ -43,7 +43,7 @@ CREATE PROCEDURE retry() LANGUAGE plpgsql AS $$
 DECLARE
 	letter record;
 BEGIN
-	FOR letter IN SELECT * FROM idem_retry_next('shipping', 1000) LOOP
+	FOR letter IN SELECT * FROM idem_retry_take('shipping', 1000) LOOP
 		COMMIT;
 		BEGIN
 			IF idem_claim_retry(letter.message_id, 'shipping') = 'claimed' THEN

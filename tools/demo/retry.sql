@@ -1,6 +1,6 @@
 -- A consumer that retries one dead letter, and has its mark before the commit.
 
-SELECT message_id, body FROM idem_retry_next('shipping', 1) \gset
+SELECT message_id, body FROM idem_retry_take('shipping', 1, lease => '0') \gset
 
 BEGIN;
 SELECT idem_claim_retry(:'message_id', 'shipping') = 'claimed' AS claimed \gset

@@ -17,11 +17,11 @@ COMMIT;
 	\! eval "$at_mark"
 \endif
 
-SELECT id, convert_from(body, 'UTF8') FROM idem_unsent(:'message', 'inventory.reserve-stock')
+SELECT id, convert_from(body, 'UTF8') FROM idem_unsent_ready(:'message', 'inventory.reserve-stock')
 \g |while IFS='|' read -r id body; do "$provider" execute "$id" "$body"; done
 \if :after_publish
 	\! eval "$at_mark"
 \endif
-SELECT idem_sent(ARRAY(SELECT id FROM idem_unsent(:'message', 'inventory.reserve-stock'))) \gset
+SELECT idem_sent(ARRAY(SELECT id FROM idem_unsent_ready(:'message', 'inventory.reserve-stock'))) \gset
 
 \echo :outcome

@@ -80,7 +80,7 @@ class Service:
             " AND mode = %s", mode), f"a session waits for a {mode}")
 
     def _unsent(self):
-        return self._database.value("SELECT count(*) FROM idem_unsent_next(%s, 100, '0')",
+        return self._database.value("SELECT count(*) FROM idem_unsent_take(%s, 100, '0', '0')",
                                     self._name)
 
     def _orders(self):

@@ -75,7 +75,7 @@ class Service:
                 self.work(database, order)
             database.execute("SELECT idem_complete()")
         self.reach("committed", order)
-        unsent = database.execute("SELECT id, destination, body FROM idem_unsent(%s, %s)",
+        unsent = database.execute("SELECT id, destination, body FROM idem_unsent_ready(%s, %s)",
                                   (message_id, self.name)).fetchall()
         for outgoing_id, destination, body in unsent:
             rabbit.publish(channel, destination, str(outgoing_id), body)
@@ -113,7 +113,7 @@ def test_each_order_is_reserved_once_and_confirmed_once(editions, create_databas
         assert len(os.listdir(service.kills)) == sum(map(len, PLANS))
         assert service.database.rows("SELECT order_id FROM effect ORDER BY 1") == [
             (number,) for number in range(len(PLANS))]
-        assert service.database.rows("SELECT * FROM idem_unsent_next(%s, 1, '0')",
+        assert service.database.rows("SELECT * FROM idem_unsent_take(%s, 1, '0')",
                                      service.name) == []
 
     # Each order's events arrive in order, under one id each.

@@ -24,7 +24,6 @@ step a_send			{ CALL send('a'); }
 step a_write		{ UPDATE orders SET version = version + 1; }
 step a_lease		{ SELECT lease(); }
 step a_sent			{ SELECT idem_sent(array_agg(id)) FROM idem_outbox WHERE taken; }
-step a_sent_all		{ SELECT idem_sent(array_agg(id)) FROM idem_outbox; }
 step a_commit		{ COMMIT; }
 
 session b
@@ -32,7 +31,6 @@ step b_begin		{ BEGIN; }
 step b_send			{ CALL send('b'); }
 step b_write		{ UPDATE orders SET version = version + 1; }
 step b_lease		{ SELECT lease(); }
-step b_sweep		{ SELECT count(*) FROM idem_unsent_next('c', 10, '0'); }
 step b_commit		{ COMMIT; }
 
 # The order is that of the writes, not of the sends.
@@ -45,6 +43,3 @@ permutation a_serializable a_send b_send a_commit a_lease a_sent a_lease
 # Holding a message and deleting the one before it lose no wake-up, in either order.
 permutation a_send a_lease b_send b_begin b_lease a_sent b_commit b_lease
 permutation a_send a_lease b_send a_begin a_sent b_lease a_commit b_lease
-
-# A sweep skips a key's first message while another transaction is deleting it.
-permutation a_send b_sweep a_begin a_sent_all b_sweep a_commit

@@ -13,7 +13,7 @@ setup
 session first
 setup					{ BEGIN; }
 step first				{ SELECT idem_claim('m-1', 'orders', '\x02'); }
-step first_dismiss		{ SELECT idem_resolve('m-1', 'orders', 'dismiss'); }
+step first_dismiss		{ SELECT idem_settle('m-1', 'orders', 'mismatch 02', 'dismiss'); }
 step first_forget		{ SELECT idem_forget('m-1', 'orders'); }
 step first_claim_2		{ SELECT idem_claim('m-2', 'orders', '\x01'); }
 step first_commit		{ COMMIT; }

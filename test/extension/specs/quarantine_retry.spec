@@ -23,7 +23,7 @@ step third		{ SELECT idem_claim('m', 'c', '\x03'), idem_fail('m', 'c', 'mismatch
 step end		{ COMMIT; }
 
 session operator
-step take		{ SELECT idem_replay('c'); SELECT encode(body, 'escape') AS body FROM idem_retry_next('c'); }
+step take		{ SELECT idem_replay('c'); SELECT encode(body, 'escape') AS body FROM idem_retry_take('c', lease => '0'); }
 step correct	{ SELECT idem_correct('m', 'c', NULL, jsonb_build_object('unit', 'kg')); }
 step forget		{ SELECT idem_forget('m', 'c'); }
 step dismiss	{ SELECT idem_settle('m', 'c', 'letter', 'dismiss'); }

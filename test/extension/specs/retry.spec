@@ -9,14 +9,14 @@ setup
 }
 
 session retrier
-step take			{ BEGIN; SELECT message_id FROM idem_retry_next('c'); }
+step take			{ BEGIN; SELECT message_id FROM idem_retry_take('c'); }
 step retry			{ BEGIN; SELECT idem_claim_retry('m', 'c'); }
 step commit			{ COMMIT; }
 step rollback		{ ROLLBACK; }
 step other_replay	{ SELECT idem_settle('m', 'c', 'letter', 'replay'); }
 
 session broker
-step other_take		{ SELECT message_id FROM idem_retry_next('c'); }
+step other_take		{ SELECT message_id FROM idem_retry_take('c'); }
 step other_retry	{ SELECT idem_claim_retry('m', 'c'); }
 step retry_now		{ SELECT idem_claim_retry('m', 'c', '0'); }
 step copy			{ BEGIN; SELECT idem_claim('m', 'c'); }

@@ -22,8 +22,8 @@ step one_position		{ SELECT idem_claim_position('s', 1, 'stock'); }
 step one_sent_all		{ SELECT idem_sent(ARRAY(SELECT id FROM idem_outbox)); }
 step one_send			{ SELECT count(idem_send('c1', '')); }
 step one_named			{ SELECT idem_send('c1', '', jsonb_build_object('$idem_send', jsonb_build_object('id_name', 'n'))); }
-step one_sweep			{ SELECT destination FROM idem_unsent_next('stock', 2, '0'); }
-step one_sent			{ SELECT idem_sent(ARRAY(SELECT id FROM idem_unsent('a', 'stock') LIMIT 2)); }
+step one_sweep			{ SELECT destination FROM idem_unsent_take('stock', 2, '0'); }
+step one_sent			{ SELECT idem_sent(ARRAY(SELECT id FROM idem_outbox WHERE destination IN ('a1', 'a2'))); }
 step one_commit			{ COMMIT; }
 step one_rollback		{ ROLLBACK; }
 
@@ -35,11 +35,11 @@ step two_claim			{ SELECT idem_claim('c', 'stock'); }
 step two_claim_other	{ SELECT idem_claim('d', 'stock'); }
 step two_send			{ SELECT count(idem_send('d1', '')); }
 step two_named			{ SELECT idem_send('d1', '', jsonb_build_object('$idem_send', jsonb_build_object('id_name', 'n'))); }
-step two_unsent			{ SELECT destination FROM idem_unsent('c', 'stock'); }
+step two_unsent			{ SELECT destination FROM idem_unsent_ready('c', 'stock'); }
 step two_address		{ SELECT destination FROM idem_unsent_ready('a@b', 'stock'); }
 step two_position		{ SELECT destination FROM idem_unsent_ready('s@1', 'stock'); }
-step two_sweep			{ SELECT destination FROM idem_unsent_next('stock', 100, '0'); }
-step two_sent			{ SELECT idem_sent(ARRAY(SELECT id FROM idem_unsent('a', 'stock'))); }
+step two_sweep			{ SELECT destination FROM idem_unsent_take('stock', 100, '0', '0'); }
+step two_sent			{ SELECT idem_sent(ARRAY(SELECT id FROM idem_outbox WHERE message_id = 'a')); }
 step two_unregister		{ CALL idem_unregister('mail'); }
 step two_give_up		{ CALL idem_unregister('mail', unfinished => true); }
 step two_attempt		{ SELECT outcome FROM idem_begin('payment', 'mail', lease => '0'); }

@@ -18,7 +18,7 @@ step abandon			{ SELECT idem_abandon('m-1', 'mail.confirm', attempt => 1); }
 step abandon_unfenced	{ SELECT idem_abandon('m-1', 'mail.confirm'); }
 step begin_again		{ SELECT idem_begin('m-1', 'mail.confirm'); }
 step begin_with_lease	{ SELECT idem_begin('m-1', 'mail.confirm', lease => '1 hour'); }
-step resolve			{ SELECT idem_resolve('m-1', 'mail.confirm', 'complete'); }
+step resolve			{ SELECT idem_settle('m-1', 'mail.confirm', 'attempt 1', 'complete'); }
 step commit				{ COMMIT; }
 step rollback			{ ROLLBACK; }
 

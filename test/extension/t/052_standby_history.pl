@@ -72,7 +72,7 @@ foreach my $call (
 	q{idem_extend('first half', 'inventory.reserve', '1 hour')},
 	q{idem_takeover('first half', 'inventory.reserve')},
 	q{idem_abandon('first half', 'inventory.reserve')},
-	q{idem_resolve('first half', 'inventory.reserve', 'complete')},
+	q{idem_settle('first half', 'inventory.reserve', 'attempt 1', 'complete')},
 	q{idem_maintain()})
 {
 	my ($rc, $stdout, $stderr) = $standby->psql('postgres', "SELECT $call",

@@ -47,7 +47,7 @@ sub fill
 		SELECT idem_begin('$batch undone', 'mail.confirm');
 		SELECT idem_abandon('$batch undone', 'mail.confirm');
 		SELECT idem_begin('$batch resolved', 'mail.confirm');
-		SELECT idem_resolve('$batch resolved', 'mail.confirm', 'complete')});
+		SELECT idem_settle('$batch resolved', 'mail.confirm', 'attempt 1', 'complete')});
 	return;
 }
 

@@ -36,7 +36,7 @@ is( $session->query_safe(q{
 		SELECT idem_claim('m-3', 'new'),
 			   (SELECT count(*) FROM idem_claim_many(ARRAY(SELECT 'b-' || i FROM generate_series(1, 300) i), 'new')),
 			   idem_complete('t-1', 'c', '{"done": 1}'), idem_result('t-1', 'c'),
-			   idem_claim('m-2', 'c', fingerprint => 'd'), idem_resolve('m-2', 'c', 'dismiss')}),
+			   idem_claim('m-2', 'c', fingerprint => 'd'), idem_settle('m-2', 'c', 'mismatch 64', 'dismiss')}),
 	'claimed|300|t|{"done": 1}|mismatch|t', 'what is new');
 $session->query_safe(q{
 	SELECT idem_register('new', retention => '90 days');
@@ -132,7 +132,7 @@ $node->safe_psql('postgres', q{
 		CONSTRAINT idem_quarantine_pkey PRIMARY KEY (consumer_id, message_id, fingerprint))});
 is( $node->safe_psql('postgres', q{
 		SELECT idem_claim('m-1', 'c', fingerprint => 'a'), idem_claim('m-1', 'c', fingerprint => 'b'),
-			   idem_claim('m-1', 'c', fingerprint => 'b'), idem_resolve('m-1', 'c', 'dismiss');
+			   idem_claim('m-1', 'c', fingerprint => 'b'), idem_settle('m-1', 'c', 'mismatch 62', 'dismiss');
 		SELECT deliveries FROM idem_quarantine}),
 	"claimed|mismatch|mismatch|t\n2", 'a table of an earlier version');
 

@@ -48,9 +48,9 @@ my $round = q{
 		(SELECT state FROM idem_status($1 || 'e', 'm')),
 		(idem_begin($1 || 'f', 'm')).outcome, idem_abandon($1 || 'f', 'm'),
 		idem_import($1 || 'g', 'm'), idem_import('old', 'm'),
-		idem_resolve($1 || 'b', 'm', 'dismiss'), idem_forget($1 || 'a', 'm'),
+		idem_settle($1 || 'b', 'm', 'letter', 'dismiss'), idem_forget($1 || 'a', 'm'),
 		idem_sent(ARRAY[idem_send('d', '', NULL, $1 || 'c', 'm')]),
-		(SELECT count(*) FROM idem_unsent('old', 'm'), idem_unsent_next('m')),
+		(SELECT count(*) FROM idem_unsent_ready('old', 'm'), idem_unsent_take('m')),
 		idem_finish('2'::jsonb), idem_result($1 || 'c', 'm'),
 		(SELECT count(*) FROM idem_claims()), idem_maintain() IS NOT NULL,
 		(SELECT state FROM idem_inbox WHERE message_id = 'old'),
@@ -162,7 +162,7 @@ $session->query_safe("SELECT idem_claim('m-1', 'm'), idem_claim('m-1', 'm', fing
 $node->safe_psql('postgres', 'DROP EXTENSION idem_inbox; CREATE EXTENSION idem_inbox');
 is( $session->query_safe(q{
 		SELECT idem_claim('m-1', 'm', fingerprint => 'a'), idem_claim('m-1', 'm', fingerprint => 'b'),
-			   idem_resolve('m-1', 'm', 'dismiss'), idem_maintain()}),
+			   idem_settle('m-1', 'm', 'mismatch 62', 'dismiss'), idem_maintain()}),
 	'claimed|mismatch|t|nothing', 'a new extension in the same session');
 $session->quit;
 

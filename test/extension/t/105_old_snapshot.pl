@@ -60,7 +60,7 @@ foreach (qw(postgres portable))
 	$database = $_;
 	sql(q{SELECT idem_fail('a', 'keyed', 'down', 'x'), idem_set_key('a', 'keyed', 'k');
 		SELECT idem_receive('b', 'keyed', 'x'), idem_set_key('b', 'keyed', 'k');
-		SELECT idem_resolve('a', 'keyed', 'dismiss')});
+		SELECT idem_settle('a', 'keyed', 'letter', 'dismiss')});
 	must_be_repeated('idem_letter', q{SELECT idem_take('keyed')});
 	is(sql(q{SELECT message_id FROM idem_take('keyed')}), 'b', "$database: the key's next message is woken");
 

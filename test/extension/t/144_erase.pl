@@ -51,7 +51,7 @@ SELECT idem_begin('NAME-abandoned', 'CONSUMER'), idem_abandon('NAME-abandoned', 
 SELECT idem_dead('NAME-dead', 'CONSUMER', 'NAME is unknown', '"NAME"');
 SELECT idem_fail('NAME-failed', 'CONSUMER', 'down', 'NAME', '{"to": "NAME"}'), idem_fail('NAME-bodiless', 'CONSUMER', 'NAME', NULL);
 SELECT idem_pack();
-SELECT idem_resolve('NAME-forgotten', 'CONSUMER', 'forget'), idem_forget('NAME-again', 'CONSUMER');
+SELECT idem_settle('NAME-forgotten', 'CONSUMER', 'letter', 'dismiss'), idem_forget('NAME-forgotten', 'CONSUMER'), idem_forget('NAME-again', 'CONSUMER');
 SELECT idem_claim('NAME-again', 'CONSUMER'), idem_claim('NAME-row', 'CONSUMER'), idem_claim('NAME-packed', 'CONSUMER', 'b');
 BEGIN; SELECT idem_claim('NAME-row-failing', 'CONSUMER'); ROLLBACK;
 SQL

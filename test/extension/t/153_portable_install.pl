@@ -154,7 +154,7 @@ is( $node->safe_psql('hinted', "BEGIN; SET LOCAL idem.schema = public; $uninstal
 
 is( as('NONE', q{
 		SELECT count(*) > 500, string_agg(oid::regprocedure::text, ' ') FILTER (
-			WHERE obj_description(oid, 'pg_proc') ~ '^(core|advanced|superseded|internal): .' IS NOT TRUE)
+			WHERE obj_description(oid, 'pg_proc') ~ '^(core|advanced|internal): .' IS NOT TRUE)
 		FROM pg_proc WHERE pronamespace::regnamespace::text IN ('public', 'idem_inbox_private', '"My inbox"')}),
 	't|', "in both editions, each function's comment begins with its rank");
 is( as('NONE', q{
@@ -276,7 +276,7 @@ $node->safe_psql('postgres', $path . <<'SQL');
 TRUNCATE idem_record;
 SELECT idem_register('long', retention => '90 days'), idem_register('renewing', renew => true);
 SELECT idem_claim('done', 'c'), idem_begin('unfinished', 'c'), idem_begin('late', 'c'),
-	   idem_begin('abandoned', 'c'), idem_resolve('abandoned', 'c', 'abandon'), idem_dead('dead', 'c', 'why'),
+	   idem_begin('abandoned', 'c'), idem_settle('abandoned', 'c', 'attempt 1', 'abandon'), idem_dead('dead', 'c', 'why'),
 	   idem_import('imported', 'c', '2000-01-01'), idem_claim('long', 'long'), idem_claim('renewed', 'renewing'),
 	   idem_claim_position('s', 7, 'c');
 SQL
@@ -294,7 +294,7 @@ is(as('NONE', $sweep), 'dead long renewed unfinished', 'a longer retention and a
 pass_days(1000);
 is( as('NONE', "$sweep SELECT idem_position('s', 'c'); SELECT error FROM idem_dead_letters; TABLE idem_resolution"),
 	'dead unfinished 7 why', 'only unfinished records, positions and open dead letters stay for ever');
-as('NONE', "SELECT idem_resolve('dead', 'c', 'forget')");
+as('NONE', "SELECT idem_settle('dead', 'c', 'letter', 'forget')");
 pass_days(59);
 is(as('NONE', "$sweep SELECT error FROM idem_dead_letters"), 'unfinished why', 'a settled one stays for two retentions');
 pass_days(2);

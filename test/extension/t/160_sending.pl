@@ -49,16 +49,16 @@ sub unsent
 {
 	my ($database, $id) = @_;
 
-	return sql($database, "SELECT string_agg(destination, ' ') FROM idem_unsent('$id', 'c')");
+	return sql($database, "SELECT string_agg(destination, ' ') FROM idem_unsent_ready('$id', 'c')");
 }
 
-my $everything = q{SELECT * FROM idem_unsent_next('c', 100, '0')};
+my $everything = q{SELECT id, destination, body, headers, message_id, stored_at FROM idem_outbox ORDER BY stored_at};
 
 foreach my $edition (@editions)
 {
 	create_inbox($edition, $edition);
 	sql($edition, q{SELECT idem_register('c')});
-	is( sql($edition, 'BEGIN;' . handle($edition) . "PREPARE TRANSACTION '$edition'; $everything"),
+	is( sql($edition, 'BEGIN;' . handle($edition) . "PREPARE TRANSACTION '$edition'; SELECT * FROM idem_unsent_take('c', 100, '0')"),
 		'', "$edition: a prepared transaction's messages are not returned");
 }
 $node->stop('immediate');
@@ -86,7 +86,7 @@ foreach my $edition (@editions)
 	sql("subscriber_$edition",
 		"CREATE SUBSCRIPTION $edition CONNECTION '$source' PUBLICATION p WITH (create_slot = false)");
 	$node->wait_for_subscription_sync($node, $edition, "subscriber_$edition");
-	sql($edition, handle('later') . "SELECT idem_sent(ARRAY(SELECT id FROM idem_unsent('$edition', 'c')))");
+	sql($edition, handle('later') . "SELECT idem_sent(ARRAY(SELECT id FROM idem_unsent_ready('$edition', 'c')))");
 	$node->poll_query_until("subscriber_$edition",
 		q{SELECT string_agg(message_id, ' ') = 'later later' FROM idem_outbox})
 	  or die 'timed out waiting for the subscriber';
@@ -99,8 +99,8 @@ foreach my $edition (@editions)
 
 	# The plans are made, and cached, while the table is empty.
 	my $cycle = join '',
-	  map { handle("n$_") . "SELECT idem_sent(ARRAY(SELECT id FROM idem_unsent('n$_', 'c'))) \\gset\n" } 1 .. 7;
-	my $sweep = q{SELECT idem_sent(ARRAY(SELECT id FROM idem_unsent_next('c', 2, '0'))) \gset} . "\n";
+	  map { handle("n$_") . "SELECT idem_sent(ARRAY(SELECT id FROM idem_unsent_ready('n$_', 'c'))) \\gset\n" } 1 .. 7;
+	my $sweep = q{SELECT idem_sent(ARRAY(SELECT id FROM idem_unsent_take('c', 2, '0'))) \gset} . "\n";
 	my $rows_read = q{SELECT pg_stat_get_xact_tuples_returned('idem_outbox'::regclass) +
 							 pg_stat_get_xact_tuples_fetched('idem_outbox'::regclass) +
 							 sum(pg_stat_get_xact_tuples_returned(indexrelid))
@@ -110,7 +110,7 @@ foreach my $edition (@editions)
 		TRUNCATE idem_outbox; VACUUM ANALYZE idem_outbox; $cycle} . $sweep x 7 . qq{
 		INSERT INTO idem_outbox
 		SELECT now(), gen_random_uuid(), consumer_id, 'b' || i, 'd', NULL, '' FROM idem_consumer, generate_series(1, 3000) i;
-		BEGIN; $rows_read; $sweep SELECT count(*) FROM idem_unsent('b9', 'c') \\gset
+		BEGIN; $rows_read; $sweep SELECT count(*) FROM idem_unsent_ready('b9', 'c') \\gset
 		} . handle('released') . qq{SELECT idem_release('released', 'c') \\gset
 		$rows_read; COMMIT});
 	cmp_ok($after - $before, '<', 100, "$edition: no call reads the backlog");
@@ -138,26 +138,17 @@ sub cancel_waiting
 
 like(cancel_waiting($_, handle('delayed')), qr/committed locally/, "$_: sending makes the commit synchronous")
   foreach @editions;
-like(cancel_waiting('extension', "SELECT * FROM $_;"), qr/ERROR:  canceling statement/, "$_ waits for the standby")
-  foreach q{idem_unsent('delayed', 'c')}, q{idem_unsent_next('c', 10000, '0')};
+like(cancel_waiting('extension', q{SELECT * FROM idem_unsent_ready('delayed', 'c');}),
+	qr/ERROR:  canceling statement/, 'idem_unsent_ready() waits for the standby');
 $node->append_conf('postgresql.conf', q{synchronous_standby_names = ''});
 $node->restart;
 is(unsent('extension', 'delayed'), 'one two', 'and returns the messages when it need not wait');
 
-sql('postgres', q{CREATE EXTENSION idem_inbox VERSION '1.1'; CREATE TABLE idem_outbox AS SELECT 1 AS own});
-is( sql('postgres', q{
-		SELECT idem_claim('m', 'c'), idem_release('m', 'c'), idem_resolve('m', 'c', 'dismiss');
-		CALL idem_unregister('c');
-		DROP TABLE idem_outbox;
-		SELECT idem_claim('before', 'c');
-		ALTER EXTENSION idem_inbox UPDATE;} . handle('after') . q{SELECT count(*) FROM idem_unsent('after', 'c')}),
-	"claimed|t|f\nclaimed\n2",
-	'a session works without the table before the update, and with it afterwards');
-
-my (undef, undef, $error) = $node->psql('postgres', q{
+my (undef, undef, $error) = $node->psql('extension', q{
 	DROP INDEX idem_outbox_age;
 	CREATE TABLE other (consumer_id int, stored_at timestamptz);
-	CREATE INDEX idem_outbox_age ON other (consumer_id, stored_at);} . $everything);
+	CREATE INDEX idem_outbox_age ON other (consumer_id, stored_at);
+	SELECT * FROM idem_unsent_ready('s@1', 'c')});
 like($error, qr/HINT: .* CREATE INDEX idem_outbox_age ON public.idem_outbox /,
 	"another table's index does not replace a dropped one");
 

@@ -58,7 +58,7 @@ my %situations = (
 		sprintf($letters, 'NULL'),
 		q{SELECT idem_replay('c', array_agg(id))
 		  FROM (SELECT gen_random_uuid() FROM generate_series(1, 10)) g(id) WHERE idem_fail(id, 'c', 'down', 'x')},
-		q{SELECT * FROM idem_retry_next('c')}, 10
+		q{SELECT * FROM idem_retry_take('c')}, 10
 	],
 	'messages that wait for their next try' => [
 		sprintf($stuck, "now() + interval '10 min', NULL, NULL, NULL"), $healthy,
@@ -92,7 +92,7 @@ foreach my $database (qw(postgres portable))
 		{
 			# The statistics are those of tables that were nearly empty.
 			$node->safe_psql($database, "TRUNCATE idem_outbox, idem_letter, idem_record; $setup; ANALYZE idem_outbox, idem_letter");
-			$node->safe_psql($database, "SELECT count(*) FROM idem_retry_next('c');\n\\set stuck $size\n$fill");
+			$node->safe_psql($database, "SELECT count(*) FROM idem_retry_take('c');\n\\set stuck $size\n$fill");
 			(my $rows, $buffers{$size}) = measure($database, $setup, $query);
 			is($rows, $expected, "$database: the healthy ones are taken past $size $situation");
 		}

@@ -110,7 +110,7 @@ is( sql(qq{
 foreach (
 	[ idem_record_unfinished => q{SELECT count(*) FROM idem_takeover_next('orders')} ],
 	[ idem_outbox_claim => q{SELECT count(*) FROM idem_unsent_ready(1, 'orders')} ],
-	[ idem_outbox_age => q{SELECT count(*) FROM idem_unsent_next('orders')} ])
+	[ idem_outbox_age => q{SELECT count(*) FROM idem_unsent_ready('s@1', 'orders')} ])
 {
 	my ($index, $call) = @$_;
 

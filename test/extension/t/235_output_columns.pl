@@ -88,10 +88,10 @@ my @scenes = (
 		SELECT idem_postpone('m', 'c', '0');
 		SELECT idem_age('1 h');},
 		row("idem_take('c')", %letter),
-		(map { row("$_('c')", %letter, reason => 'order 17 failed') } qw(idem_retry_next idem_retry_take)),
+		row("idem_retry_take('c')", %letter, reason => 'order 17 failed'),
 		row("idem_retry_take('c')", is_last => 'false', was_reported => 'true'),
-		(map { row("$_('other')", payload => '{"b": 2}', -before => q{
-			SELECT idem_dead('d', 'other', 'bug', '{"b": 2}'); SELECT idem_replay('other');}) } qw(idem_retry_next idem_retry_take)),
+		row("idem_retry_take('other')", payload => '{"b": 2}', -before => q{
+			SELECT idem_dead('d', 'other', 'bug', '{"b": 2}'); SELECT idem_replay('other');}),
 		row('idem_attention', %session, reason => 'given up', since => '-3 h', deliveries => 1, error => 'order 17 failed',
 			payload => '"two books"', state => 'retrying', failures => 2, due_at => '-1 h', entry => 'letter',
 			cause => 'order * failed', body_text => 'two books'),
@@ -135,8 +135,7 @@ my @scenes = (
 		INSERT INTO outgoing SELECT 'first', idem_send('queue', 'hello', '{"a": 1}');
 		COMMIT;
 		SELECT idem_age('3 h');},
-		(map { row($_, %unsent) } "idem_unsent('m', 'c')", "idem_unsent_ready('m', 'c')", "idem_unsent_next('c')",
-			"idem_unsent_take('c')", "idem_unsent_lease('c')"),
+		(map { row($_, %unsent) } "idem_unsent_ready('m', 'c')", "idem_unsent_take('c')", "idem_unsent_lease('c')"),
 		row("idem_attention WHERE entry = 'attempt 1'", effect_error => 'HTTP 503', -before => q{
 			SELECT idem_claim('n', 'c'), idem_begin('effect:key', 'c');
 			SELECT idem_unsent_fail(idem_send('call', 'x', '{"$idem_send": {"idempotency_key": "key"}}', 'n', 'c'),
