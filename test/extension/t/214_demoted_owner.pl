@@ -140,8 +140,10 @@ restores('after an update by a consumer');
 
 # The schema belongs to another role, and PUBLIC may not use it.
 install($last, 'REVOKE USAGE ON SCHEMA public FROM PUBLIC', $demote);
-like(($node->psql('shop', $update))[2], qr/permission denied for schema/, "the owner needs USAGE on the inbox's schema");
-as('admin', $_) foreach example($page, 'schema-usage') =~ s/inbox/public/r, $update;
+as('admin', $update);
+like(($node->psql('shop', q{SELECT idem_set_retention('30 days')}))[2], qr/permission denied for schema/,
+	"the owner needs USAGE on the inbox's schema");
+as('admin', example($page, 'schema-usage') =~ s/inbox/public/r);
 works('with that grant');
 
 # Users' grants on what earlier updates have left to admin.

@@ -1,5 +1,6 @@
 --
--- The tables get only comments, which make no consumer wait.
+-- The tables get only comments, which make no consumer wait.  This step must follow
+-- update/every/05_locks.sql, because a comment locks its table.
 --
 -- @lock idem_generation
 -- @lock idem_consumer SHARE UPDATE EXCLUSIVE
