@@ -86,10 +86,7 @@ idem_inbox_maintenance:
 idem_inbox_step:
   query: |
     SELECT current_database() AS datname, next_step AS step,
-           CASE WHEN waits_for LIKE 'age%' THEN 'age'
-                WHEN waits_for ~ '^(transaction|prepared|replication|standby)' THEN 'transaction'
-                WHEN waits_for LIKE 'lock%' THEN 'lock'
-                ELSE 'maintenance' END AS cause,
+           CASE wait_kind WHEN 'pause' THEN 'maintenance' ELSE wait_kind END AS cause,
            1 AS waiting
     FROM idem_generation WHERE next_step IS NOT NULL
   metrics:

@@ -4,7 +4,7 @@
 CREATE EXTENSION idem_inbox;
 \pset format unaligned
 \pset tuples_only on
-SET idem_inbox.retention = '10 h';
+SELECT idem_set_retention('10 h');
 SHOW idem_inbox.naptime;
 
 -- As if the system clock had moved on without a maintenance run.
@@ -105,7 +105,7 @@ CALL test.maintain('3 hours');
 TABLE records;
 
 -- Every run skips time, more often than there are marks to remember it.
-SET idem_inbox.retention = '30 h';
+SELECT idem_set_retention('30 h');
 CALL start();
 CREATE PROCEDURE seldom(runs int) LANGUAGE plpgsql AS $$
 BEGIN
@@ -132,6 +132,7 @@ TABLE records;
 CALL start();
 CALL test.maintain('20 hours');
 DELETE FROM idem_ring;
+SELECT idem_set_retention('30 h');
 CALL test.maintain();
 CALL test.maintain('29 hours');
 TABLE records;

@@ -25,7 +25,7 @@ SELECT idem_claim('m-1', 'inventory.reserve');
 
 -- policies that make no sense
 \set SHOW_CONTEXT never
-SELECT idem_register('mail.confirm', retention => '0');
+SELECT idem_register('mail.confirm', retention => '180');
 \echo :LAST_ERROR_SQLSTATE
 SELECT idem_register('mail.confirm', retention => '-1 day');
 \echo :LAST_ERROR_SQLSTATE

@@ -4,8 +4,8 @@
 CREATE EXTENSION idem_inbox;
 \pset format unaligned
 \pset tuples_only on
-SET idem_inbox.retention = '2d';
-SELECT idem_register('plain'), idem_register('shorter', retention => '1 min'),
+SELECT idem_set_retention('2 days');
+SELECT idem_register('plain'), idem_register('shorter', retention => '1 hour'),
 	   idem_register('longer', retention => '3 days'), idem_register('renewing', renew => true);
 
 -- Claims every three hours, and shows the least and greatest age, in hours, at
@@ -67,17 +67,15 @@ SELECT idem_age('49 hours') \gset
 CALL test.pack();
 SELECT idem_claim('forgotten', 'plain');
 
--- The setting of the session or the database applies to what is already packed.
+-- A change of the retention applies to what is already packed.
 SELECT idem_claim('m', 'plain');
 CALL test.pack();
-SET idem_inbox.retention = '4d';
+SELECT idem_set_retention('4 days');
 CALL test.maintain('3 days');
 SELECT idem_seen('m', 'plain');
-ALTER DATABASE :"DBNAME" SET idem_inbox.retention = '1d';
-\connect
+SELECT idem_set_retention('1 day');
 CALL test.maintain();
 SELECT idem_seen('m', 'plain');
-ALTER DATABASE :"DBNAME" RESET idem_inbox.retention;
 
 --
 -- Many consumers in one segment, whose retentions change after packing

@@ -28,23 +28,25 @@ SELECT idem_claim('n', 'c');
 CALL pass('8 hours', 30);
 SELECT idem_seen('m', 'c'), idem_seen('n', 'c');
 
--- a setting wins, also one that only new sessions have
-SET idem_inbox.retention = '20d';
-SELECT idem_set_retention('20 days');
-SELECT idem_set_retention('30 days');
-TABLE health;
-RESET idem_inbox.retention;
-TABLE health;
-ALTER DATABASE :"DBNAME" SET idem_inbox.retention = '20d';
-SELECT idem_set_retention('30 days');
-ALTER DATABASE :"DBNAME" RESET idem_inbox.retention;
-
+-- a number without a unit, "M" for months, and other mistakes
 SELECT idem_set_retention(NULL);
 SELECT idem_set_retention('0');
 SELECT idem_set_retention('69 years');
 SELECT idem_set_retention('30');
+SELECT idem_set_retention('3M');
+\echo :LAST_ERROR_SQLSTATE
 TABLE health;
 SELECT idem_set_retention('1 hour');
+
+-- the obsolete setting only lengthens the retention, and its reset shortens nothing
+SET idem_inbox.retention = 30;
+TABLE health;
+SET idem_inbox.retention = '20d';
+SELECT FROM idem_maintain();
+RESET idem_inbox.retention;
+TABLE health;
+SELECT idem_set_retention('1 hour');
+TABLE health;
 
 -- ALTER DATABASE accepts these before the library is loaded, but it may be preloaded here.
 UPDATE pg_db_role_setting

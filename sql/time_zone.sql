@@ -70,8 +70,8 @@ SELECT name, (leases(name)).* FROM zone;
 -- What is too short or negative is so on every day
 --
 SELECT idem_register('short', retention => '1 month -30 days');
-SELECT idem_register('short', retention => '1 month -29 days -23:59:59');
-SELECT idem_register('short', retention => '1 day -24:00:00.1');
+SELECT idem_register('short', retention => '1 month -29 days -23:00:00');
+SELECT idem_register('short', retention => '1 day -23:00:00.1');
 SELECT idem_begin('s-1', 'short', lease => '1 month -31 days');
 SELECT idem_begin('s-1', 'short', lease => '1 month -30 days');
 SELECT idem_claim('s-2', 'short', max_wait => '1 month -31 days');
@@ -80,7 +80,7 @@ SELECT idem_claim('s-2', 'short', max_wait => '1 month -30 days');
 --
 -- Retention of a consumer: what has ten minutes left stays
 --
-SET idem_inbox.retention = '1d';
+SELECT idem_set_retention('1 day');
 CREATE PROCEDURE expire(zone text) LANGUAGE plpgsql AS $$
 BEGIN
 	PERFORM set_config('timezone', zone, false);

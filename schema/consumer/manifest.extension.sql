@@ -19,9 +19,9 @@ ALTER TABLE idem_manifest REPLICA IDENTITY FULL;
 COMMENT ON TABLE idem_manifest IS
 'the name, id and retention of each consumer, and the retention of the inbox; shows whether a load agrees with idem_consumer. Written by the extension';
 COMMENT ON COLUMN idem_manifest.kind IS
-'state, or removed for a consumer that is gone but has left rows; min_retention; guards_on or guards_off; other kinds are ignored';
+'state, or removed for a consumer that is gone but has left rows; min_retention; misdating, for a system clock that was behind; other kinds are ignored';
 COMMENT ON COLUMN idem_manifest.stamp IS
-'for guards_on and guards_off, identifies the database in which the row was written';
+'unused; older dumps have this column';
 COMMENT ON COLUMN idem_manifest.row_count IS
 'unused; dumps of version 1.1 have this column';
 COMMENT ON COLUMN idem_manifest.hops IS

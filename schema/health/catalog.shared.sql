@@ -138,7 +138,7 @@ RETURNS SETOF record LANGUAGE sql AS $$
 	)
 	SELECT 'warning',
 		   format('Foreign key %I of table %s references %I, so %s.', conname, referencing, relname,
-				  CASE WHEN gives_way THEN 'packing deletes or changes that table''s rows, or fails'
+				  CASE WHEN gives_way THEN 'packing fails, and then no record expires'
 					   WHEN relname = 'idem_outbox' THEN 'sent messages cannot be deleted, and are sent again'
 					   ELSE 'it can stop records from expiring' END),
 		   format('ALTER TABLE %s DROP CONSTRAINT %I;', referencing, conname)

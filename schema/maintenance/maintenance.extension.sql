@@ -27,6 +27,11 @@ CREATE FUNCTION idem_inbox_private._idem_last_error() RETURNS text
 	AS 'MODULE_PATHNAME', 'idem_last_error' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 REVOKE ALL ON FUNCTION idem_inbox_private._idem_last_error() FROM PUBLIC;
 
+-- no_slot, read_only, foreign_key or other
+CREATE FUNCTION idem_inbox_private._idem_last_error_cause() RETURNS text
+	AS 'MODULE_PATHNAME', 'idem_last_error_cause' LANGUAGE C VOLATILE PARALLEL UNSAFE;
+REVOKE ALL ON FUNCTION idem_inbox_private._idem_last_error_cause() FROM PUBLIC;
+
 -- What stalls maintenance, for idem_generation and idem_health(); see install/privileges.extension.sql.
 CREATE FUNCTION idem_inbox_private._idem_stall(
 	OUT blocker text, OUT description text, OUT remedy text, OUT is_certain bool, OUT last_error text

@@ -62,6 +62,7 @@ extern IdemStepReport idem_maintain_step(IdemPhaseHook enter_phase);
 extern const char *idem_step_result_name(IdemStepResult result);
 
 /* trim.c */
+extern void idem_note_misdating(void);
 extern bool idem_trim_settled(const IdemState *state);
 
 /* vacuum.c */

@@ -6,11 +6,10 @@ use strict;
 use warnings;
 
 use Exporter 'import';
-use IdemExamples qw(example);
 use IdemTest;
 use Test::More;
 
-our @EXPORT = qw(stock_server install_inbox delivery deliver records expires
+our @EXPORT = qw(stock_server installation install_inbox delivery deliver records expires
   launchers launcher_pid has_no_launcher terminate_launcher take_slot free_slots);
 
 # stock_server NAME, OPTION => VALUE, ...: a server that does not preload the library,
@@ -25,16 +24,23 @@ sub stock_server
 	return $node;
 }
 
-# install_inbox NODE, DATABASE: the README's installation in a new database, with a
-# retention of one second.  Returns the README's messages.
+# The SQL that installs an inbox for the database's owner, with a retention of one second.
+sub installation
+{
+	return q{
+		CREATE SCHEMA inbox;
+		CREATE EXTENSION idem_inbox SCHEMA inbox;
+		SELECT inbox.idem_setup('{inventory}'), idem_inbox_private._idem_store_retention('1 s');};
+}
+
+# install_inbox NODE, DATABASE: in a new database.
 sub install_inbox
 {
 	my ($node, $database) = @_;
 
 	$node->safe_psql('postgres', "CREATE DATABASE $database OWNER app");
-	my (undef, undef, $messages) = $node->psql($database, example('README.md', 'install'), on_error_die => 1);
-	$node->safe_psql($database, q{SET client_min_messages = error; SELECT idem_set_retention('1 s')});
-	return $messages;
+	$node->safe_psql($database, 'SET client_min_messages = warning;' . installation());
+	return;
 }
 
 # The SQL that processes a new message.  It prints "claimed" and "t".

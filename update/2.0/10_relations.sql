@@ -4,10 +4,13 @@
 --
 -- @lock idem_generation
 -- @lock idem_consumer SHARE UPDATE EXCLUSIVE
+-- @lock idem_manifest SHARE UPDATE EXCLUSIVE
 -- @lock idem_resolution SHARE UPDATE EXCLUSIVE
 -- @lock idem_ring SHARE UPDATE EXCLUSIVE
 
 -- @comment idem_consumer (
+
+-- @comment idem_manifest (
 
 -- @comment idem_resolution (
 

@@ -72,7 +72,7 @@ foreach my $test (@tests)
 	my ($output, $differences);
 
 	IPC::Run::run([ 'psql', '-Xaq', '-d', $node->connstr('postgres') ], '<', \$input, '>&', \$output);
-	$output = IdemTest::without_worker_warning($output) =~ s/^\Q$pack\E//gmr;
+	$output =~ s/^\Q$pack\E//gm;
 	IPC::Run::run([ 'diff', '-u', "$top/expected/$test.out", '-' ], '<', \$output, '>&', \$differences);
 	is($differences, '', $test);
 }

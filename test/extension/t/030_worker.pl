@@ -64,17 +64,15 @@ wait_for_run();
 is($node->safe_psql('postgres', "SELECT idem_seen('m-1', 'c')"),
 	't', 'a record is kept for the retention');
 
-set_conf($node, 'idem_inbox.retention', '1s');
+age($node, 'postgres', '2 days');
 IdemTest::poll($node, "SELECT NOT idem_seen('m-1', 'c')");
-pass('retention is taken up, and the record expires');
-$node->safe_psql('postgres', 'ALTER SYSTEM RESET idem_inbox.retention');
-$node->reload;
+pass('and then expires');
 
 # One database's own retention.
 $node->safe_psql('postgres', 'CREATE DATABASE app');
-is(($node->psql('app', 'CREATE EXTENSION idem_inbox'))[2], '', 'with a worker, the installation is silent');
-$node->safe_psql('app', "ALTER DATABASE app SET idem_inbox.retention = '1s'");
-$node->safe_psql($_, "SELECT idem_claim('m-2', 'c')") foreach qw(app postgres);
+is(($node->psql('app', 'CREATE EXTENSION idem_inbox'))[2], '', 'the installation is silent');
+$node->safe_psql('app', "SELECT idem_set_retention('1 day')");
+$node->safe_psql($_, "SELECT idem_claim('m-2', 'c'); SELECT idem_age('2 days')") foreach qw(app postgres);
 $node->poll_query_until('app', "SELECT NOT idem_seen('m-2', 'c')")
   or die 'timed out';
 is($node->safe_psql('postgres', "SELECT idem_seen('m-2', 'c')"),
@@ -94,8 +92,6 @@ is($node->safe_psql('postgres', 'SELECT counted_at FROM idem_ring'),
 	$counted_at, 'nothing is maintained with idem_inbox.worker = off');
 is(visits($node, qr/idem_inbox worker for database \d+/, $offset),
 	0, 'and no worker is started');
-like(($node->psql('template1', 'BEGIN; CREATE EXTENSION idem_inbox; ROLLBACK'))[2],
-	qr/NOTICE:  no background worker.*HINT:  Turn idem_inbox.worker on/s, 'an installation says so');
 set_conf($node, 'idem_inbox.worker', 'on');
 wait_for_run();
 pass('it goes on with idem_inbox.worker = on');

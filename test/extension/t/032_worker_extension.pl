@@ -100,12 +100,15 @@ $node->safe_psql('postgres', q{
 		INSERT INTO public.who VALUES (current_user);
 		RETURN NULL;
 	END $$;
+	BEGIN;
+	LOCK idem_ring;
+	SELECT count(*) FROM idem_claim_many(ARRAY(SELECT generate_series(1, 5000)), 'c');
+	SELECT idem_age('1 hour');
 	CREATE TRIGGER note_who AFTER INSERT ON idem_history_segment
 		EXECUTE FUNCTION note_who();
 	SELECT format('ALTER TABLE %s OWNER TO tenant', oid::regclass)
 	FROM pg_class WHERE relname ~ '^idem_' AND relkind = 'r' \gexec
-	SELECT count(*) FROM idem_claim_many(ARRAY(SELECT generate_series(1, 5000)), 'c');
-	SELECT idem_age('1 hour')});
+	COMMIT});
 wait_for_packing($node, 'postgres');
 is($node->safe_psql('postgres', 'SELECT name FROM who'),
 	'tenant', 'a trigger does not run with the rights of a superuser, even if it resets its role');

@@ -45,10 +45,10 @@ sub claim
 
 sub waits_for
 {
-	my ($step, $pattern) = @_;
+	my ($step, $kind, $pattern) = @_;
 
 	return $node->poll_query_until('postgres',
-		"SELECT next_step ~ '$step' AND waits_for ~ '$pattern' FROM idem_generation WHERE role = 'current'");
+		"SELECT next_step ~ '$step' AND wait_kind = '$kind' AND waits_for ~ '$pattern' FROM idem_generation WHERE role = 'current'");
 }
 
 sql(q{SELECT idem_begin('unfinished', 'c', lease => '1 year')});
@@ -65,8 +65,9 @@ is(sql("SELECT $size"), $first_size, 'it vacuums, so that new rows reuse the spa
 ok($node->poll_query_until('postgres', 'SELECT count(group_id) = 4 FROM idem_segments'), 'it merges');
 
 $session->query_safe('BEGIN; LOCK idem_history_filter IN SHARE MODE');
-age($node, 'postgres');
-ok(waits_for('.', "^lock held by pid $pid\$"), 'idem_generation names the holder of a lock');
+IdemTest::create_maintenance_loop($node);
+sql(q{CALL test.advance_clock('30 days')});
+ok(waits_for('.', 'lock', "^lock held by pid $pid\$"), 'idem_generation names the holder of a lock');
 is(sql(q{SET lock_timeout = '10s'; SELECT idem_maintain(), idem_claim('1-1', 'c', max_wait => '0')}),
 	'waiting|duplicate', 'which neither a step nor a claim waits for');
 $session->query_safe('COMMIT');
@@ -93,7 +94,7 @@ claim('x' x 400, 16_500);
 $session->query_safe('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1');
 set_conf($node, 'idem_inbox.worker', 'on');
 is(wait_for_packing($node, 'postgres'), 16_502, 'a restarted worker packs the backlog');
-ok(waits_for('vacuum', "^transaction of pid $pid,"), 'idem_generation names the holder of a snapshot');
+ok(waits_for('vacuum', 'transaction', "^transaction of pid $pid,"), 'idem_generation names the holder of a snapshot');
 is($session->query_safe('SELECT count(*) FROM idem_record'), 16_501, 'who still sees the rows');
 cmp_ok(sql("SELECT $size"), '>', 128 * 1024 * 1024, 'so the table stays large');
 $session->query_safe('COMMIT');

@@ -9,7 +9,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemAutostart;
-use IdemTest qw(bare_claims);
+use IdemTest;
 use Test::More;
 
 my $node = stock_server('main', conf => [ 'max_worker_processes = 2', 'max_logical_replication_workers = 0' ]);
@@ -39,6 +39,7 @@ sub follow
 	my ($hint) = @_;
 
 	$node->safe_psql('shop', $hint);
+	IdemTest::poll($node, q{SELECT current_setting('idem_inbox.worker', true) IS DISTINCT FROM 'off'});
 	deliver($node, 'shop');
 	expires($node, 'shop', 'after the hint');
 	return;
@@ -72,9 +73,7 @@ expires($node, 'shop', 'after the hint, beside the same query');
 free_slots($node, @sessions);
 
 $node->safe_psql('postgres', q{LOAD 'idem_inbox'; ALTER SYSTEM SET idem_inbox.worker = off; SELECT pg_reload_conf()});
-IdemTest::poll($node, q{SELECT query = 'idem_inbox.worker is off' } . launchers());
-like(($node->psql('shop', 'SELECT idem_autostart_worker()'))[2], qr/WARNING: .*turned off\nHINT: .*idem_inbox\.worker/,
-	'the call warns if the worker is off');
+has_no_launcher($node, 'with the worker off');
 make_late();
 follow(finding('With idem_inbox.worker off', 'that too'));
 
@@ -107,12 +106,6 @@ expires($node, 'shop', 'in the former template');
 $node->safe_psql('postgres', q{ALTER DATABASE shop SET idem_inbox.retention = '30 days'});
 like($node->safe_psql('shop', q{SELECT detail FROM idem_health() WHERE status <> 'ok'}, extra_params => [ '-U', 'app' ]),
 	qr/idem_inbox\.retention.*30 days/, 'idem_health() reports an invalid retention');
-$node->safe_psql('postgres', 'ALTER DATABASE shop RESET idem_inbox.retention');
-
-$node->safe_psql('shop', q{
-	SELECT idem_set_retention('30 days'); ALTER ROLE CURRENT_USER IN DATABASE shop SET idem_inbox.retention = '40d'});
-like($node->safe_psql('shop', q{SELECT detail FROM idem_health() WHERE "check" = 'retention'}, extra_params => [ '-U', 'app' ]),
-	qr/The worker applies a retention of 40 days/, "idem_health() reports the retention of the worker's role");
 
 $node->stop;
 done_testing();

@@ -117,6 +117,8 @@ sql("$path SELECT idem_maintain()");
 $session = $node->background_psql('postgres');
 $pid = $session->query_safe('SELECT pg_backend_pid()');
 $session->query_safe("$path BEGIN; LOCK idem_history_block IN SHARE MODE");
+like(sql("$path SELECT wait_kind, wait_hint FROM idem_generation WHERE role = 'current'"),
+	qr/^lock\|SELECT pg_terminate_backend\($pid,/, 'idem_generation has a code and a hint for a lock');
 is_cured('maintenance', qr/^warning: Maintenance is blocked.* pid $pid .* holds ShareLock on .*idem_history_block\./,
 	q{UPDATE idem_ring SET counted_at = counted_at - interval '9 hours'; SELECT idem_maintain();} x 3);
 $session->{run}->kill_kill;
@@ -131,15 +133,13 @@ is(sql("$path SELECT count(*) FROM idem_record WHERE completed_at IS NOT NULL"),
 
 # Retention
 is((health('retention'))[0], 'ok: The retention is 14 days (source: default).', 'the default retention');
-is_cured('retention', qr/^warning: The retention is 400 days \(source: stored\)/,
-	q{SET idem_inbox.retention = '400d'; SELECT idem_maintain()});
+is_cured('retention', qr/^warning: The retention is 400 days \(source: stored\)\. idem_set_retention\(\) has stored 20 days/,
+	q{SELECT idem_set_retention('20 days'); SET idem_inbox.retention = '400d'; SELECT idem_maintain()});
 is((health('retention'))[0], 'ok: The retention is 400 days (source: idem_set_retention).', 'the hint keeps the value');
+is_cured('retention', qr/^warning: .*idem_inbox.retention is 00:00:30 for database postgres\. It is ignored/s,
+	'SET client_min_messages = error; ALTER DATABASE postgres SET idem_inbox.retention = 30');
 is_cured('retention', qr/^warning: The retention is 00:00:30 .* under an hour/,
-	'ALTER DATABASE postgres SET idem_inbox.retention = 30');
-$node->append_conf('postgresql.conf', q{idem_inbox.retention = '90 days'});
-like(sql(qq{SELECT detail FROM $home.idem_health() WHERE status = 'warning'}),
-	qr/idem_inbox.retention = '90 days' is not valid/, 'a superuser sees mistakes in the configuration file');
-$node->adjust_conf('postgresql.conf', 'idem_inbox.retention', undef);
+	q{SELECT idem_inbox_private._idem_store_retention('30')});
 
 # Indexes and triggers are taken from the catalog, so that new ones are covered.
 my $ours = q{ANY (SELECT unnest(extconfig) FROM pg_extension WHERE extname = 'idem_inbox')};
@@ -201,17 +201,15 @@ is_cured('ring', qr/^error: The inbox is only partly restored: consumer "c" shar
 	q{INSERT INTO idem_manifest (stamp, kind, relation, consumer_id, name)
 	  VALUES (0, 'state', 'idem_consumer', 1, 'loaded')});
 
-# Version 1.0 has no idem_health(), so give it a copy of the check.
 sql('CREATE DATABASE older');
-my $check = sql("$path SELECT pg_get_functiondef('idem_health_version'::regproc)");
-my ($status, undef, $update) = split /\|/, $node->safe_psql('older', qq{
-	CREATE EXTENSION idem_inbox VERSION '1.0'; CREATE SCHEMA $home; $check;
-	SELECT * FROM $home.idem_health_version()});
+my ($status, $update) = split /\|/, $node->safe_psql('older', q{
+	CREATE EXTENSION idem_inbox VERSION '1.16';
+	SELECT status, hint FROM idem_health() WHERE "check" = 'version'});
 is($status, 'warning', 'version: the SQL objects are older than the library');
 is($node->safe_psql('older', qq{$update SELECT status FROM idem_health() WHERE "check" = 'version'}),
 	'ok', 'version: ok after the hint');
 is( $node->safe_psql('older', q{
-		BEGIN; UPDATE pg_extension SET extversion = '1.100' WHERE extname = 'idem_inbox';
+		BEGIN; UPDATE pg_extension SET extversion = '2.100' WHERE extname = 'idem_inbox';
 		SELECT status FROM idem_health() WHERE "check" = 'version'}),
 	'error', 'version: the library is older than the SQL objects');
 
@@ -281,15 +279,6 @@ my $publisher = $copy->connstr;
 is_cured('maintenance', qr/^warning: Maintenance is paused: .*subscription "From there"/, qq{
 	CREATE SUBSCRIPTION "From there" CONNECTION '$publisher dbname=postgres' PUBLICATION inbox
 	WITH (slot_name = 'inbox', enabled = false, copy_data = false)});
-
-# Creating a newer version's index beforehand would make the update fail.
-$node->safe_psql('postgres', 'CREATE DATABASE outdated');
-is( $node->safe_psql(
-		'outdated', q{
-		CREATE EXTENSION idem_inbox VERSION '1.1';
-		SELECT status FROM idem_health() WHERE "check" = 'indexes'}),
-	'ok',
-	'no index is missing before the update');
 
 $node->stop;
 $copy->stop;

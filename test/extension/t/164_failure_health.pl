@@ -10,7 +10,6 @@ use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemPortable;
 use IdemTest qw(bare_claims no_worker);
-use IPC::Run;
 use Test::More;
 
 my $node = IdemTest::new_node('main', conf => [ 'autovacuum = off', 'log_statement = none',
@@ -145,35 +144,6 @@ foreach my $database (qw(postgres portable))
 	$node->safe_psql($database, q{COMMIT PREPARED 'left'});
 	unlike($detail->(), qr/snapshot/, 'until all have ended');
 	$_->quit foreach $reader, $writer;
-}
-
-# An update passes grants on to the new objects, but a restore cannot.
-foreach my $version (qw(1.2 1.3))
-{
-	my ($old, $restored) = map { $_ . ($version =~ s/[.]/_/r) } qw(old restored);
-
-	$node->safe_psql('postgres', "CREATE DATABASE $_") foreach $old, $restored;
-	$node->safe_psql($old, qq{
-		CREATE EXTENSION idem_inbox VERSION '$version';
-		SELECT idem_grant('app', 'consumer'), idem_grant('ops', 'operator'), idem_grant('watcher', 'monitor');
-		GRANT SELECT ON ALL TABLES IN SCHEMA public TO backup; GRANT SELECT ON ALL SEQUENCES IN SCHEMA public TO backup;
-		SELECT idem_register('c', owner => 'ops'), idem_dead('m', 'c', 'bug', '{}')});
-	IPC::Run::run([ 'pg_dump', $node->connstr($old) ], '>' => \my $dump) or die "could not dump $old\n";
-	$node->safe_psql($restored, $dump);
-	$node->safe_psql($old, 'ALTER EXTENSION idem_inbox UPDATE');
-	like((health($old, 'privileges'))[0], qr/^ok/, "$version: no role lacks anything after the update");
-
-	my ($finding, $hint) = health($restored, 'privileges');
-	like($finding, qr/^warning: .*app lacks .*idem_receive.*ops lacks .*idem_correct.*watcher lacks .*idem_causes/s,
-		"$version: after a restore, health names the roles");
-	$node->safe_psql($restored, $hint);
-	foreach my $database ($old, $restored)
-	{
-		ok(IPC::Run::run([ 'pg_dump', '-U', 'backup', $node->connstr($database) ], '>' => \my $ignored),
-			"$database: the backup role can dump");
-		is($node->safe_psql($database, "SET ROLE ops; SELECT resolve FROM idem_attention \\gexec"),
-			't', "$database: the operator can settle a letter");
-	}
 }
 
 $node->stop;

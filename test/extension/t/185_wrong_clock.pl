@@ -88,14 +88,44 @@ sub records
 	return sql("SELECT count(*) FROM idem_inbox WHERE consumer = '$consumer'");
 }
 
-# An inbox that has been in use for 20 days on day 0.
+# On a day, a retry succeeds, or an operator dismisses a letter and a mismatch.
+sub settle
+{
+	my ($day, $how) = @_;
+	my %sql = (
+		retry => q{SELECT idem_claim_retry('retried', 'c')},
+		dismissal => q{SELECT idem_settle(message_id, 'c', entry, 'dismiss') FROM idem_attention WHERE message_id IN ('dead', 'changed')});
+
+	set_clock($day);
+	sql($sql{$how});
+	return;
+}
+
+sub store_messages
+{
+	sql(q{
+		SELECT idem_fail('retried', 'c', 'timeout', 'body'), idem_dead('dead', 'c', 'bug', '{}');
+		SELECT idem_claim('changed', 'c', '\x01');
+		SELECT idem_claim('changed', 'c', '\x02')});
+	return;
+}
+
+# The numbers of settled letters, settled mismatches and decisions.
+sub settled
+{
+	return sql(q{
+		SELECT (SELECT count(settled_at) FROM idem_letter),
+			   (SELECT count(dismissed_at) FROM idem_quarantine WHERE fingerprint <> ''), (SELECT count(*) FROM idem_resolution)});
+}
+
+# An inbox that has been in use for 40 days on day 0.
 sub new_inbox
 {
 	($database) = @_;
 	$node->safe_psql('postgres', "CREATE DATABASE $database");
 	sql(q{CREATE EXTENSION idem_inbox; SELECT idem_begin('unfinished', 'keeper')});
 	maintain_on(-1);
-	sql(q{SELECT idem_age('20 days')});
+	sql(q{SELECT idem_age('40 days')});
 	maintain_on(0);
 	return;
 }
@@ -153,15 +183,44 @@ foreach my $day (0 .. 19)
 is($again, 0, 'a record from a clock in the future is renewed');
 is(deliver(19, 'behind', 10), 0, 'and so is one whose copy comes under a clock in the past');
 
-# The portable edition trusts the clock.
+# What is settled stays for two retentions.
+foreach ([ retry => '1|0|0' ], [ dismissal => '1|1|2' ])
+{
+	my ($how, $rows) = @$_;
+
+	new_inbox($how);
+	store_messages();
+	settle(-364, $how);
+	maintain_on(1 .. 28);
+	is(settled(), $rows, "$how under a clock that is a year behind: kept for two retentions");
+	maintain_on(29 .. 32);
+	is(settled(), '0|0|0', 'and then deleted');
+}
+
+new_inbox('jump');
+store_messages();
+settle(0, $_) foreach qw(retry dismissal);
+maintain_on(365, 0 .. 25);
+is(settled(), '2|1|2', 'a clock that is a year ahead deletes nothing that is settled');
+
+# A portable sweep deletes only what had expired when the previous one began.
 $database = 'portable';
 $node->safe_psql('postgres', 'CREATE DATABASE portable');
+set_clock(0);
 IdemPortable::install($node, $database);
 deliver(0, 'now', 10);
+store_messages();
+settle(0, $_) foreach qw(retry dismissal);
 deliver(365, 'future', 10);
-maintain_on(15);
-is(records('now'), 0, 'portable: a forward jump counts in full');
-maintain_on(60);
+maintain_on(0, 365, 366, 1);
+is(records('now') . ' ' . settled(), '10 2|1|2', 'portable: a clock that is a year ahead for a day deletes nothing');
+maintain_on(13, 14.5);
+is(records('now'), 10, 'portable: a record outlives its retention');
+maintain_on(16);
+is(records('now') . ' ' . settled(), '0 2|1|2', 'by one sweep');
+maintain_on(29, 31);
+is(settled(), '0|0|0', 'portable: so does what is settled');
+maintain_on(60, 62);
 is(records('future'), 10, 'portable: a record from the future stays until then');
 
 $node->stop;

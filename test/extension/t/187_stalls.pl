@@ -55,8 +55,8 @@ my @activities = (
 		health => 'maintenance: .*no background worker slot'
 	},
 	{
-		setup => q{ALTER ROLE CURRENT_USER IN DATABASE shop SET idem_inbox.retention = '400d'},
-		health => 'retention: .*worker applies a retention of 400 days',
+		setup => q{SELECT idem_set_retention('14 days'); ALTER ROLE CURRENT_USER IN DATABASE shop SET idem_inbox.retention = '400d'},
+		health => 'retention: .*idem_inbox.retention is 400 days for role',
 		then => q{ALTER ROLE CURRENT_USER IN DATABASE shop RESET ALL; SELECT idem_set_retention('14 days')}
 	},
 	{

@@ -1,5 +1,5 @@
-# A long idem_inbox.retention can get lost, and a shorter stored value then applies.
-# idem_health() warns beforehand, and its hint keeps the records.  Otherwise the log says why they went.
+# A long idem_inbox.retention can get lost in many ways.  None of them lets the shorter value of
+# idem_set_retention() apply.
 #
 # Tags: slow host
 
@@ -8,19 +8,18 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
-use IdemTest qw(bare_claims);
+use IdemTest qw(bare_claims no_worker);
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my @options = (preload => 1, extension => 0, init => { allows_streaming => 1 }, conf => ['idem_inbox.worker = off']);
+my @options = (preload => 1, extension => 0, init => { allows_streaming => 1 }, conf => ['client_min_messages = error']);
 my $main = IdemTest::new_node('main', @options);
-my @databases = qw(advised ignored);
 my $setting = q{idem_inbox.retention = '90d'};
 
-sub set_for_databases
+sub set_for_database
 {
-	$main->safe_psql('postgres', "ALTER DATABASE $_ SET $setting") foreach @databases;
+	$main->safe_psql('postgres', "ALTER DATABASE shop SET $setting");
 	return;
 }
 
@@ -31,31 +30,34 @@ sub set_for_server
 	return;
 }
 
-# Each of these loses the setting, and returns the server that has the databases afterwards.
+# Each of these loses the setting, and returns the server that has the database afterwards.
 
-sub restore_dumps
+sub restore_dump
 {
-	foreach my $database (@databases)
-	{
-		my ($dump) = run_command([ 'pg_dump', $main->connstr($database) ]);
+	my ($dump) = run_command([ 'pg_dump', $main->connstr('shop') ]);
 
-		$main->safe_psql('postgres', "DROP DATABASE $database; CREATE DATABASE $database");
-		$main->safe_psql($database, $dump);
-	}
+	$main->safe_psql('postgres', 'DROP DATABASE shop; CREATE DATABASE shop');
+	$main->safe_psql('shop', $dump);
 	return $main;
 }
 
-sub copy_templates
+sub copy_template
 {
-	$main->safe_psql('postgres', "CREATE DATABASE copied TEMPLATE $_; DROP DATABASE $_; ALTER DATABASE copied RENAME TO $_")
-	  foreach @databases;
+	$main->safe_psql('postgres', 'CREATE DATABASE copied TEMPLATE shop; DROP DATABASE shop; ALTER DATABASE copied RENAME TO shop');
 	return $main;
 }
 
 sub reset_setting
 {
-	$main->safe_psql('postgres', "ALTER DATABASE $_ RESET idem_inbox.retention") foreach @databases;
+	$main->safe_psql('postgres', 'ALTER DATABASE shop RESET idem_inbox.retention');
 	return $main;
+}
+
+# The setting that it has hidden is shorter.
+sub uncover_setting
+{
+	$main->safe_psql('postgres', q{ALTER ROLE ALL SET idem_inbox.retention = 180});
+	return reset_setting();
 }
 
 sub misspell_name
@@ -87,11 +89,12 @@ sub upgrade
 	return $new;
 }
 
-sub health
+sub survivors
 {
-	my ($database, $columns) = @_;
+	my ($node) = @_;
 
-	return $main->safe_psql($database, qq{SET ROLE pg_monitor; SELECT $columns FROM idem_health() WHERE "check" = 'retention'});
+	$node->safe_psql('shop', 'SELECT idem_maintain();' x 3);
+	return $node->safe_psql('shop', 'SELECT count(*) FROM idem_inbox');
 }
 
 $main->safe_psql('postgres', 'CREATE DATABASE filled');
@@ -101,38 +104,28 @@ $main->safe_psql('filled', q{
 	SELECT idem_claim(n, 'c') FROM generate_series(1, 100) n});
 
 foreach (
-	[ 'a dump', \&set_for_databases, \&restore_dumps ],
-	[ 'a template', \&set_for_databases, \&copy_templates ],
-	[ 'RESET', \&set_for_databases, \&reset_setting ],
+	[ 'a dump', \&set_for_database, \&restore_dump ],
+	[ 'a template', \&set_for_database, \&copy_template ],
+	[ 'RESET', \&set_for_database, \&reset_setting ],
+	[ 'a shorter setting', \&set_for_database, \&uncover_setting ],
 	[ 'a misspelled name', \&set_for_server, \&misspell_name ],
 	[ 'a failover', \&set_for_server, \&fail_over ],
 	[ 'pg_upgrade', \&set_for_server, \&upgrade ])
 {
 	my ($name, $set, $lose) = @$_;
 
-	$main->safe_psql('postgres', "CREATE DATABASE $_ TEMPLATE filled") foreach @databases;
+	$main->safe_psql('postgres', 'CREATE DATABASE shop TEMPLATE filled; ALTER ROLE ALL RESET ALL');
 	$set->();
-	$main->safe_psql($_, q{SELECT idem_maintain(); SELECT idem_age('40 days'); SELECT idem_maintain()}) foreach @databases;
-	like(health('advised', 'status, detail'), qr/^warning\|.* set to 90 days, .* only 30 days/, "$name: health warns before");
-	is(($main->psql('advised', health('advised', 'hint')))[2], '', "$name: the hint runs without a warning");
-	is(health('advised', 'status'), 'ok', "$name: and ends that of health");
+	$main->safe_psql('shop', q{SELECT idem_maintain(); SELECT idem_age('40 days')});
 
 	my $node = $lose->();
-	my $log_start = -s $node->logfile;
-	my %kept;
 
-	foreach my $database (@databases)
-	{
-		$node->safe_psql($database, 'SELECT idem_maintain();' x 3);
-		$kept{$database} = $node->safe_psql($database, 'SELECT count(*) FROM idem_inbox');
-	}
-	is_deeply(\%kept, { advised => 100, ignored => 0 }, "$name: only the hint keeps the records");
-	is_deeply(
-		[ slurp_file($node->logfile, $log_start) =~ /shortens the retention (.*)\n.* database "(\w+)".* no longer set/g ],
-		[ 'from 7776000 s to 2592000 s', 'ignored' ], "$name: the log says once why the others went");
+	is(survivors($node), 100, "$name: the records stay");
+	$node->safe_psql('shop', q{SELECT idem_set_retention('30 days')});
+	is(survivors($node), 0, "$name: until idem_set_retention() is called");
 
 	$node->stop if $node != $main;
-	$main->safe_psql('postgres', "DROP DATABASE $_") foreach @databases;
+	$main->safe_psql('postgres', 'DROP DATABASE shop');
 }
 
 $main->stop;

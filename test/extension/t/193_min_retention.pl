@@ -9,7 +9,7 @@ use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemExamples qw(example);
 use IdemPortable;
-use IdemTest qw(bare_claims);
+use IdemTest qw(bare_claims no_worker);
 use PostgreSQL::Test::Utils;
 use Test::More;
 
@@ -132,7 +132,13 @@ sub test_copies
 		sql($data);
 		has_minimum($higher, "the higher one applies after data is loaded into an inbox with $own days");
 	}
-	ok(survives(50), "$edition: also to maintenance");
+	new_inbox('unmaintained', q{SELECT idem_set_retention('20 days')});
+	sql($data);
+	sql(q{SELECT idem_set_min_retention(NULL)});
+	is(sql(q{SELECT idem_get_retention('c')}), '30 days', "$edition: removing a loaded minimum shortens nothing");
+
+	$database = "${edition}_loaded_60";
+	ok(survives(50), "$edition: the higher minimum also applies to maintenance");
 	is(sql("SELECT detail $finding"), '', 'and the retention is healthy');
 	sql('SELECT idem_set_min_retention(NULL)');
 	is(sql($minimum{$edition}), '', "$edition: NULL removes both");
@@ -145,54 +151,6 @@ sub test_copies
 	$node->wait_for_catchup('s');
 	sql('DROP SUBSCRIPTION s');
 	has_minimum('45 days', 'it follows a change, and keeps that after the cut-over');
-	return;
-}
-
-sub test_settings
-{
-	my $set = 'SET idem_inbox.retention';
-
-	new_inbox('mistyped', "SELECT idem_set_min_retention('30 days'); $fill ALTER DATABASE extension_mistyped $set = 90");
-	ok(survives(20), 'a shorter setting counts as the minimum');
-	like(sql("SELECT detail $finding"), qr/^Only the minimum keeps records for 30 days, .* is 90 for this database\.$/m,
-		'idem_health() reports it');
-	like(messages('BEGIN; SELECT idem_set_min_retention(NULL); ROLLBACK'), qr/WARNING: .* is now 00:01:30, from idem_inbox.retention/,
-		'a removal says that the setting applies');
-	like(messages("$set = '90d'; BEGIN; SELECT idem_set_min_retention(NULL); ROLLBACK"),
-		qr/DETAIL: .* is 90 for database extension_mistyped/, "also if the caller's own setting hides it");
-	sql(sql("SELECT hint $finding"));
-	is(sql("SELECT detail $finding"), '', 'the hint ends the warning');
-	sql('SELECT idem_set_min_retention(NULL)');
-	ok(survives(1), 'and the records then need no minimum');
-
-	new_inbox('suspended', "SELECT idem_set_min_retention('30 days'); $fill");
-	sql(example('docs/operations/retention.md', 'override') =~ s/shop/$database/r);
-	ok(survives(60), "the manual's override keeps records longer");
-	sql("ALTER DATABASE $database RESET idem_inbox.retention");
-	ok(!survives(1), 'until it is reset');
-
-	new_inbox('uncovered', "SELECT idem_set_min_retention('7 days'); $fill");
-	sql("LOAD 'idem_inbox'; ALTER SYSTEM $set = '2d'; SELECT pg_reload_conf()");
-	IdemTest::poll($node, q{SELECT current_setting('idem_inbox.retention', true) = '2d'});
-	ok(survives(5), "so does the server's setting, even without a stored retention");
-	like(sql("SELECT detail $finding"), qr/^Only the minimum keeps records for 7 days, .* 2 days for the server\.$/m, 'which is reported too');
-	sql(sql("SELECT hint $finding"));
-	is(sql("SELECT detail $finding"), '', 'until the hint is followed');
-	sql(q{LOAD 'idem_inbox'; ALTER SYSTEM RESET idem_inbox.retention; SELECT pg_reload_conf()});
-	IdemTest::poll($node, q{SELECT current_setting('idem_inbox.retention', true) IS DISTINCT FROM '2d'});
-
-	# The caller's setting, what maintenance has applied, the minimum, and the retention afterwards.
-	sql('CREATE ROLE ops LOGIN');
-	foreach my $case ([ 1, 90, 30, 90 ], [ 1, 1, 7, 14 ], [ 1, 14, 30, 30 ], [ 90, 14, 30, 30 ])
-	{
-		my ($callers, $applied, $minimum, $expected) = @$case;
-
-		new_inbox(join('_', @$case), "$set = '${applied}d'; $fill SELECT idem_grant('ops', 'operator'); ALTER ROLE ops $set = '${callers}d'");
-		unlike(messages("SELECT idem_set_min_retention('$minimum days')", 'ops'), qr/ERROR/, 'an operator sets a minimum');
-		sql('ALTER ROLE ops RESET ALL; SELECT idem_maintain()');
-		is(sql(q{SELECT idem_get_retention('c')}), "$expected days", "caller $callers, applied $applied, minimum $minimum: $expected days");
-		is(sql("SELECT detail $finding"), '', 'without a warning') if $applied < 90;
-	}
 	return;
 }
 
@@ -244,10 +202,6 @@ sub test_moves
 	sql(q{INSERT INTO idem_setting (retention) VALUES ('90 days')});
 	move($to{extension});
 	has_minimum('50 days', 'the export takes it from any row');
-	move($to{portable});
-	like(move($to{extension} =~ s/'CREATE EXTENSION idem_inbox'/"CREATE EXTENSION idem_inbox VERSION '1.13'"/r),
-		qr/WARNING: +the minimum retention of 50 days is no longer in force/, 'a move to an older version warns');
-	is(messages(q{ALTER EXTENSION idem_inbox UPDATE; SELECT idem_set_min_retention('50 days')}), '', 'and its hint works');
 	return;
 }
 
@@ -260,16 +214,14 @@ foreach my $name (qw(portable extension))
 	test_lowering();
 	test_concurrent_calls();
 	test_copies();
-	$edition eq 'extension' ? test_settings() : test_setting_table();
+	test_setting_table() if $edition eq 'portable';
 }
 test_moves();
 
-new_inbox('older', q{
-	DROP EXTENSION idem_inbox; CREATE EXTENSION idem_inbox VERSION '1.13';
-	CREATE ROLE consumer LOGIN; SELECT idem_grant('ops', 'operator'), idem_grant('consumer', 'consumer');
-	ALTER EXTENSION idem_inbox UPDATE});
-is(messages(q{SELECT idem_set_min_retention('30 days')}, 'ops'), '', 'the update grants the call to operators');
-like(messages('SELECT idem_set_min_retention(NULL)', 'consumer'), qr/permission denied/, 'and to nobody else');
+new_inbox('granted', q{
+	CREATE ROLE ops LOGIN; CREATE ROLE consumer LOGIN; SELECT idem_grant('ops', 'operator'), idem_grant('consumer', 'consumer')});
+is(messages(q{SELECT idem_set_min_retention('30 days')}, 'ops'), '', 'an operator may set the minimum');
+like(messages('SELECT idem_set_min_retention(NULL)', 'consumer'), qr/permission denied/, 'and a consumer may not');
 sql('REVOKE ALL ON FUNCTION idem_set_min_retention FROM ops');
 is(sql(q{SELECT status FROM idem_health() WHERE "check" = 'privileges'}), 'ok', 'idem_health() does not miss that grant');
 

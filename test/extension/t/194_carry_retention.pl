@@ -47,14 +47,5 @@ foreach my $case ([ none => 'NULL', '40 days|30 days' ], [ lower => q{'2 days'},
 	is(retention($target), "$expected|t", 'the higher minimum and the longer retention apply');
 }
 
-create('older', q{VERSION '1.13'; SELECT idem_claim('old', 'c')});
-$node->command_ok(carry('older', 'lower'), 'carry from a version without a minimum');
-is(retention('lower'), '40 days|30 days|t', "the target's stays");
-$node->command_fails_like(carry('postgres', 'older'), qr/cannot store a minimum.*HINT: +Run ALTER EXTENSION/s,
-	'such a version is refused as the target');
-$node->safe_psql('older', 'ALTER EXTENSION idem_inbox UPDATE');
-$node->command_ok(carry('postgres', 'older'), 'until it is updated');
-is(retention('older'), '40 days|30 days|t', 'and then gets the minimum');
-
 $node->stop;
 done_testing();

@@ -8,7 +8,7 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
-use IdemTest qw(bare_claims);
+use IdemTest;
 use Test::More;
 
 my $node = IdemTest::new_node('main', preload => 1, conf => [ 'idem_inbox.worker = off', 'client_min_messages = error' ]);
@@ -67,9 +67,14 @@ sql(q{
 my @refused = sort split /\n/, sql('SELECT store_all()');
 
 cmp_ok(scalar @refused, '>', 100, 'preloading refuses many of the values');
-is(health('status'), 'ok', 'those that it accepts are no finding');
+unlike(health('detail'), qr/^The setting/m, 'those that it accepts are not reported as invalid');
 
-my %guards = (lone_claim => 'error', auto_register => 'off', require_finish => 'on', require_complete => 'on');
+# A valid retention that is too short has a finding of its own.
+sql(q{DELETE FROM trial USING pg_db_role_setting
+	  WHERE setrole = role::regrole AND name = 'idem_inbox.retention' AND name || '=' || value = ANY (setconfig)});
+sql(health('hint'));
+
+my %guards = (auto_register => 'off');
 foreach my $role (0 .. $#values)
 {
 	my @mistyped = grep { my $name = $_; grep { $_ eq "idem_inbox.$name = '$values[$role]'" } @refused } keys %guards;
@@ -87,19 +92,19 @@ foreach my $libraries ('', 'idem_inbox')
 		"preloading '$libraries': the refused ones are reported");
 	sql("LOAD 'idem_inbox';\n" . health('hint'));
 	is(health('status'), 'ok', 'the hint ends the warning, in a session that has the library');
-	is(stored(), $corrected, 'and leaves the valid settings, and the mistyped guards turned on');
+	is(stored(), $corrected, 'and leaves the valid settings, and the mistyped guard turned on');
 }
 
 preload('');
 sql('DELETE FROM pg_db_role_setting');
 foreach my $scope ('DATABASE postgres', 'ROLE ALL', 'ROLE app IN DATABASE postgres')
 {
-	sql("ALTER $scope SET idem_inbox.naptime = '5s'; ALTER $scope SET idem_inbox.lone_claim = 'fatal'");
-	like(health('detail'), qr/lone_claim = 'fatal' is not valid.*naptime = '5s' is ignored, because it can be set only for the whole server/s,
+	sql("ALTER $scope SET idem_inbox.naptime = '5s'; ALTER $scope SET idem_inbox.auto_register = 'never'");
+	like(health('detail'), qr/auto_register = 'never' is not valid.*naptime = '5s' is ignored, because it can be set only for the whole server/s,
 		"$scope: a wrong value and a wrong level");
 	sql(health('hint'));
-	is(health('status') . ' ' . stored(), 'ok idem_inbox.lone_claim=error', "$scope: the hint corrects one, and removes the other");
-	like(($node->psql('postgres', q{SELECT idem_claim('m', 'c')}, extra_params => [ '-U', 'app' ]))[2], qr/ERROR: .*lone_claim/s,
+	is(health('status') . ' ' . stored(), 'ok idem_inbox.auto_register=off', "$scope: the hint corrects one, and removes the other");
+	like(($node->psql('postgres', q{SELECT idem_claim('m', 'c')}, extra_params => [ '-U', 'app' ]))[2], qr/ERROR: +consumer "c"/,
 		"$scope: the guard is on");
 	sql('DELETE FROM pg_db_role_setting');
 }

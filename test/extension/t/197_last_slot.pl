@@ -8,7 +8,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemAutostart;
-use IdemTest qw(bare_claims);
+use IdemTest;
 use IdemWorkerTest qw(set_conf);
 use Test::More;
 

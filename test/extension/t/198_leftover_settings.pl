@@ -10,15 +10,15 @@ use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemExamples qw(example);
 use IdemPortable;
-use IdemTest qw(bare_claims);
+use IdemTest qw(no_worker);
 use IdemTwoReaders qw(move);
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $node = IdemTest::new_node('main', extension => 0, conf => ['idem_inbox.worker = off']);
+my $node = IdemTest::new_node('main', extension => 0);
 
 $node->safe_psql('postgres', 'CREATE ROLE master LOGIN CREATEDB; CREATE DATABASE shop OWNER master');
-$node->safe_psql('shop', example($_, 'install')) foreach 'README.md', 'docs/start/production.md';
+$node->safe_psql('shop', example('docs/start/production.md', 'install'));
 $node->safe_psql('shop', q{BEGIN; SELECT inbox.idem_register('c'); SELECT inbox.idem_claim('m', 'c'); SELECT inbox.idem_complete('m', 'c'); COMMIT});
 {
 	local $ENV{PGOPTIONS} = '-c search_path=inbox';

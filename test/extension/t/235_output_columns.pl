@@ -209,7 +209,7 @@ my @extension_scenes = (
 			retention => '480 h', retention_source => 'idem_set_retention', configured_retention => '480 h', min_retention => '240 h'),
 		row("idem_generation WHERE role = 'current'", retention => '720 h', configured_retention => '480 h',
 			opened_at => '-1 h', maintained_at => 'last step', age => '1 h', next_step => 'expire',
-			waits_for => qr/^age: due in 47[23]:/, -before => "SET LOCAL idem_inbox.retention = '30d';"),
+			waits_for => qr/^age: due in 47[23]:/, wait_kind => 'age', -before => "SET LOCAL idem_inbox.retention = '30d';"),
 		row("idem_generation WHERE role = 'current'", overdue => '27 h', -before => "UPDATE idem_ring SET due_in = '-27 h';"),
 		row("idem_generation WHERE role = 'current'", subscription => 'copy', paused => 'the tables belong to subscription copy',
 			publisher_records => 9, -before => $subscribe),
@@ -223,8 +223,8 @@ my @extension_scenes = (
 # Two names for one value.
 my %is_alias = map { $_ => 1 } 'idem_generation: relation table', 'idem_generation: table relation';
 
-# Only a background worker that has failed sets this column; see 188_worker_reports.pl.
-my %is_tested_elsewhere = ('idem_generation: last_error' => 1);
+# These columns need a background worker that has failed, or a second session; see 188_worker_reports.pl and 143_health.pl.
+my %is_tested_elsewhere = ('idem_generation: last_error' => 1, 'idem_generation: wait_hint' => 1);
 
 my $outputs = <<'SQL';
 SELECT json_object_agg(subject, columns) FROM (
