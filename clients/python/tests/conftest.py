@@ -117,8 +117,7 @@ def world(request):
 
 @pytest.fixture
 def connection():
-    with psycopg.connect(dbname=EXTENSION, user="app", autocommit=True,
-                         options="-c idem_inbox.require_finish=on") as made:
+    with psycopg.connect(dbname=EXTENSION, user="app", autocommit=True) as made:
         yield made
 
 

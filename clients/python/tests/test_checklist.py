@@ -14,11 +14,9 @@ from servers import EXTENSION, PORTABLE
 ROLE = f"ALTER ROLE app IN DATABASE {EXTENSION}"
 # The statements that turn the guards on, and off again.
 GUARDS = {
-    EXTENSION: (f"""{ROLE} SET idem_inbox.lone_claim = error;
-                    {ROLE} SET idem_inbox.auto_register = off;
-                    {ROLE} SET idem_inbox.require_finish = on""", f"{ROLE} RESET ALL"),
-    PORTABLE: ("UPDATE idem_setting SET auto_register = false, require_finish = true",
-               "UPDATE idem_setting SET auto_register = true, require_finish = false"),
+    EXTENSION: (f"{ROLE} SET idem_inbox.auto_register = off", f"{ROLE} RESET ALL"),
+    PORTABLE: ("UPDATE idem_setting SET auto_register = false",
+               "UPDATE idem_setting SET auto_register = true"),
 }
 SCENARIOS = [each for each in test_scenarios.SCENARIOS if "checklist" in each]
 # Without PgBouncer, which would keep its connections.

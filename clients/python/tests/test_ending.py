@@ -5,19 +5,20 @@ from idem_inbox import Message
 WRITE = "INSERT INTO effect VALUES ('a')"
 
 
-def test_it_is_retried_and_the_log_names_the_remedy(driver, world, caplog):
-    def deliver(*statements):
-        async def handler(tx, message):
-            for statement in statements:
-                await resolved(driver.execute(tx, statement))
-            await resolved(inbox.send(tx, message, "out", "body"))
+def test_it_is_parked_until_it_uses_a_savepoint(driver, world):
+    async def handler(tx, message):
+        runs.append(message.id)
+        for statement in statements:
+            await resolved(driver.execute(tx, statement))
+        await resolved(inbox.send(tx, message, "out", "body"))
 
-        return driver.run(inbox.process(Message("a", "body"), driver.callback(handler))).verdict
+    inbox, runs, statements = driver.inbox(world.consumer), [], ["ROLLBACK"]
+    verdicts = [driver.run(inbox.process(Message("a", "body"), driver.callback(handler))).verdict
+                for _ in range(2)]
+    assert (verdicts, runs) == (["dead", "ack"], ["a"])
+    assert [is_retried for is_retried, _ in world.letters().values()] == [False]
 
-    inbox = driver.inbox(world.consumer)
-    assert deliver("ROLLBACK") == "retry"
-    for _ in range(4):
-        assert deliver("SAVEPOINT own", WRITE, "ROLLBACK TO own", WRITE) == "ack"
+    statements = ["SAVEPOINT own", WRITE, "ROLLBACK TO own", WRITE]
+    world.execute("SELECT idem_replay($consumer)")
+    assert driver.run(inbox.retry_due(driver.callback(handler))) == 1
     assert world.effects() == ["a"]
-    assert [line.levelname for line in caplog.records
-            if "use a savepoint" in line.getMessage()] == ["WARNING"]

@@ -55,7 +55,7 @@ def test_a_callback_of_the_wrong_kind(driver, inbox, world):
     with pytest.raises(UsageError, match="async"):
         driver.run(driver.inbox(world.consumer, publish=wrong).process(
             Message("a"), driver.callback(send)))
-    assert world.value("SELECT count(*) FROM idem_unsent('a', $consumer)") == 1
+    assert world.value("SELECT count(*) FROM idem_unsent_ready('a', $consumer)") == 1
 
 
 def test_only_a_boolean_says_whether_an_effect_was_done(driver, inbox, world):

@@ -138,6 +138,7 @@ def test_the_sweeper_passes_a_failing_message_and_keeps_the_order(call, driver, 
     with pytest.raises(ConnectionError):
         call("sweep", 0, inbox={"publish": publish})
     refused.clear()
+    world.execute("SELECT idem_age('11 min')")
     assert call("sweep", 0, inbox={"publish": publish}) == 2
     assert published == [b"b1", b"b2", b"a1", b"a2"]
 

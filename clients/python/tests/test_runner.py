@@ -59,20 +59,6 @@ def test_system_exit_in_a_handler_is_a_failure(rig, world):
     assert [is_retried for is_retried, _ in world.letters().values()] == [True]
 
 
-def test_ordering_keys_work_once_the_inbox_has_been_updated(rig, world):
-    async def send(_tx, message):
-        await resolved(message.send("out", "", properties=Properties(ordering_key="k")))
-
-    # Without this function, the inbox passes for one of version 1.5.
-    world.execute("ALTER FUNCTION idem_unsent_age RENAME TO later")
-    try:
-        rig.start(world.consumer, recording(rig, send))
-    finally:
-        world.execute("ALTER FUNCTION later RENAME TO idem_unsent_age")
-    rig.handle(Message("a"))
-    assert (world.effects(), world.letters()) == (["a"], {})
-
-
 def test_a_transaction_that_cannot_commit_is_noticed(rig, world):
     async def misbehave(tx, message):
         for statement in message.body.split(";"):

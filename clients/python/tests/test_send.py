@@ -134,22 +134,3 @@ def test_a_name_may_be_a_number_or_a_uuid_and_is_not_passed_on(world):
     first, second = sent_by(handler)
     assert sent_by(sent_with_texts) == [first, second]
     assert first[:2] != second[:2] and first[2] == Properties()
-
-
-def test_a_name_that_an_older_inbox_has_ignored_leaves_no_message(world):
-    def handler(_tx, message):
-        for properties in (Properties(id_name="n"), Properties(id_name="n", ordering_key="k")):
-            with pytest.raises(UsageError, match=r"id_name needs version 1\.9"):
-                message.send("out", "named", properties=properties)
-        message.send("out", "unnamed", properties=Properties(ordering_key="k"))
-
-    world.execute("CREATE DATABASE idem_python_older")
-    try:
-        with psycopg.connect(dbname="idem_python_older", autocommit=True) as owner:
-            owner.execute("CREATE EXTENSION idem_inbox VERSION '1.8'")
-            owner.execute("SELECT idem_grant('app', 'consumer')")
-            Runner("dbname=idem_python_older user=app", "c", handler).try_once(Message("a"))
-            assert owner.execute("SELECT body, due_at <= now() FROM idem_outbox").fetchall() == [
-                (b"unnamed", True)]
-    finally:
-        world.execute("DROP DATABASE idem_python_older (FORCE)")

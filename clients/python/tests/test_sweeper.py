@@ -78,24 +78,21 @@ def test_a_publish_that_hangs_times_out(call, driver, world):
 
 
 def test_messages_are_deleted_during_a_slow_batch(connection, world, monkeypatch):
-    monkeypatch.setattr("idem_inbox.outbox.outbox.DELETE_EVERY", 0)
+    monkeypatch.setattr("idem_inbox.inbox.outbox.DELETE_EVERY", 0)
     left = []
     store(connection, world, [(Message(n), [("out", "")]) for n in range(3)])
     sweep(connection, world, lambda _: left.append(len(unsent(world))))
     assert left == [3, 2, 1]
 
 
-def test_a_batch_is_limited_in_bytes(connection, world, monkeypatch):
-    monkeypatch.setattr("idem_inbox.outbox.outbox.FIRST_TAKE", 100)
-    world.execute("BEGIN; SELECT idem_claim(i, $consumer), idem_send('out',"
-                  " repeat('x', 6000000)::bytea, NULL, i, $consumer)"
-                  " FROM generate_series(1, 4) i; COMMIT")
-    inbox, batches = Inbox(connection, world.consumer, schema=SCHEMA, publish=id), []
-    outbox = inbox._outbox
-    publish_rows = outbox._publish_rows
-    outbox._publish_rows = lambda rows, *rest: (
-        batches.append(len(rows)) or publish_rows(rows, *rest))
-    assert inbox.sweep(0) == 4 and max(batches) < 4
+def test_a_batch_is_limited_in_bytes(connection, world):
+    def count_leased(_outgoing):
+        leased.append(world.value("SELECT count(taken) FROM idem_outbox JOIN idem_consumer"
+                                  " USING (consumer_id) WHERE name = $consumer"))
+
+    leased = []
+    store(connection, world, [(Message(n), [("out", "x" * 6_000_000)]) for n in range(4)])
+    assert sweep(connection, world, count_leased) == 4 and 1 < max(leased) < 4
 
 
 def test_a_header_that_would_be_mangled_is_refused(connection, world):
@@ -185,18 +182,32 @@ def test_two_sweepers_killed_at_random_keep_the_order(edition, tmp_path):
     assert arrived == expected
 
 
-def test_a_message_for_an_effect_is_published_with_one_warning(connection, world, caplog):
+def test_neither_a_duplicate_nor_a_sweep_publishes_an_effect(connection, world):
+    with connection.transaction():
+        send(connection, world.consumer, "charge", "", schema=SCHEMA,
+             properties=Properties(is_effect=True))
+    world.execute("""SELECT idem_claim('a', $consumer); SELECT idem_send('before', '');
+                     SELECT idem_send('charge', '', '{"$idem_send": {"idempotency_key": "k"}}');
+                     SELECT idem_send('behind', ''); SELECT idem_finish()""")
     published = []
-    for _ in range(2):
-        with connection.transaction():
-            for name, is_effect in ("event", False), ("charge", True):
-                send(connection, world.consumer, name, "", schema=SCHEMA,
-                     properties=Properties(is_effect=is_effect))
-        sweep(connection, world, lambda outgoing: published.append(outgoing.destination))
-    assert sorted(published) == ["charge", "charge", "event", "event"]
-    [record] = caplog.records
-    assert record.levelname == "WARNING"
-    assert "marked for the effect 'charge'" in record.getMessage()
+    inbox = Inbox(connection, world.consumer, schema=SCHEMA, publish=published.append)
+    assert (inbox.process(Message("a"), print).verdict, inbox.sweep(0)) == ("ack", 0)
+    assert ([each.destination for each in published], len(unsent(world))) == (["before"], 3)
+
+
+def test_a_sweep_ends_although_a_failing_message_is_due_again(connection, world):
+    def refuse_one(outgoing):
+        tried.append(outgoing.destination)
+        if outgoing.destination == "gone":
+            raise LookupError
+        time.sleep(0.05)
+
+    tried = []
+    world.hurry()
+    store(connection, world, [(Message("a"), [("gone", "")]), (Message("b"), [("out", "")] * 3)])
+    with pytest.raises(LookupError):
+        sweep(connection, world, refuse_one, publish_timeout=600)
+    assert sorted(tried) == ["gone", "out", "out", "out"]
 
 
 def test_the_manuals_steps_for_sql_leave_an_effect_to_a_relay(inbox_database):

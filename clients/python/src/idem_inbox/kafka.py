@@ -19,7 +19,7 @@ Handler = Callable[[Any, DeliveredAs[bytes | None]], object] | AnyRunner[Any, An
 
 
 def consume(settings: Mapping[str, Any], topics: str | Iterable[str], handler: Handler, *,
-            refuse_old_records: Option = False, **options: Unpack[RunnerOptions]) -> None:
+            refuse_old_records: Option = True, **options: Unpack[RunnerOptions]) -> None:
     """Consumes the topics until SIGTERM or SIGINT, and then stops gracefully and returns.
 
     settings: those of Confluent's consumer and producer, with bootstrap.servers and group.id.
@@ -27,8 +27,9 @@ def consume(settings: Mapping[str, Any], topics: str | Iterable[str], handler: H
         oauth_cb. Both eager and cooperative-sticky assignment work.
     handler: a function, with or without async, or a runner on any driver. What it sends is
         published to the topic that the destination names.
-    refuse_old_records: raise KafkaException, instead of warning, if a partition has no committed
-        offset and begins with a record that is older than the inbox's retention.
+    refuse_old_records: raise KafkaException if a partition has no committed offset and begins
+        with a record that is older than the inbox's retention. False only warns. A consumer that
+        is younger than the retention is exempt, if its role may read idem_consumer.
 
     For a function, this creates a runner on psycopg, with the options and:
     database: a connection string or a pool; by default, libpq's environment variables apply.
@@ -60,7 +61,7 @@ def consume(settings: Mapping[str, Any], topics: str | Iterable[str], handler: H
 
 
 async def consume_async(settings: Mapping[str, Any], topics: str | Iterable[str],
-                        handler: Handler, *, refuse_old_records: Option = False,
+                        handler: Handler, *, refuse_old_records: Option = True,
                         **options: Unpack[RunnerOptions]) -> None:
     """As consume(), for a program with an event loop. Cancel it to stop gracefully."""
     consuming, names = consumer_settings(settings), topic_list(topics)

@@ -53,9 +53,9 @@ def consume(url: str, queue: str, handler: _Handler,
         The default exchange delivers them to the queue of that name.
     mandatory: whether an outgoing message fails if no queue takes it. Otherwise it is dropped.
         A direct reply, to amq.rabbitmq.reply-to, is never mandatory.
-    reread: for a stream, how many seconds back each subscription begins. A stream does not flag
-        redeliveries, so each new message is stored before its handler runs, and a backlog moves
-        into the database. A message without an id is parked again each time it is read.
+    reread: a stream needs it: how many seconds back each subscription begins. A stream does not
+        flag redeliveries, so each new message is stored before its handler runs, and a backlog
+        moves into the database. A message without an id is parked again each time it is read.
 
     For a function, this creates a runner on psycopg, with the remaining options and:
     database: a connection string or a pool; by default, libpq's environment variables apply.

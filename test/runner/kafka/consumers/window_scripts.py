@@ -16,7 +16,7 @@ def _record(offset: int, epoch: int, time: int) -> Any:
 
 
 def run(script: str) -> str:
-    def ask(record: Any) -> Future[bool]:
+    def ask(record: Any, _unless_new: bool) -> Future[bool]:
         events.append(f"ask {record.offset()}")
         answer: Future[bool] = Future()
         answer.set_result(record.timestamp()[1] < 5)

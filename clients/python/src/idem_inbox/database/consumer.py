@@ -1,19 +1,12 @@
 """A consumer's name, with the statements for its schema and its kind of fingerprint."""
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from hashlib import sha256
-from typing import Any
 
-from ..messages.errors import UsageError, classify
+from ..messages.errors import classify
 from ..messages.sizes import JSONB_LIMIT, LARGEST_BODY
 from ..messages.types import Message
 from .interface import T
 from .statements import Statements
-
-INBOXES = """
-    SELECT n.nspname::text, pg_function_is_visible(p.oid),
-           EXISTS (SELECT FROM pg_proc WHERE pronamespace = n.oid AND proname = 'idem_retry_take')
-    FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace
-    WHERE p.proname = 'idem_version' AND p.pronargs = 0 AND n.nspname !~ '^pg_temp_'"""
 
 
 def check_name(name: str) -> None:
@@ -55,22 +48,3 @@ class Consumer:
             if self.bytes_sql is self.sql or classify(error) != "invalid":
                 raise
         return await run(self.bytes_sql)
-
-
-def choose_schema(inboxes: Sequence[Sequence[Any]], option: str | None) -> str:
-    """Takes the rows of INBOXES: the option's inbox, else that on the search path, else any."""
-    if option is None:
-        found = [row for row in inboxes if row[1]] or inboxes
-    else:
-        found = [row for row in inboxes if row[0] == option]
-    if not found:
-        where = "the database" if option is None else f"schema {option!a}"
-        raise UsageError(f"{where} has no inbox; run CREATE EXTENSION idem_inbox or install()")
-    if len(found) > 1:
-        raise UsageError(f"there are inboxes in the schemas {sorted(row[0] for row in found)!a}, "
-                         "and none is on the search path; pass schema=...")
-    [[schema, _, is_current]] = found
-    if not is_current:
-        raise UsageError(f"the inbox in schema {schema!a} is older than 1.4; run ALTER EXTENSION "
-                         "idem_inbox UPDATE, or install() for the portable edition")
-    return str(schema)

@@ -35,10 +35,6 @@ class DjangoLoan(Loan):
         # A callback may have closed it, which gives it back to Django's pool.
         return not self.is_over and self.tx.connection is self.connection
 
-    def is_marked(self) -> bool:
-        # After set_rollback() or a swallowed error, atomic() would roll back without an error.
-        return super().is_marked() and not self.tx.get_rollback()
-
     async def end(self) -> None:
         if self.is_held() and not getattr(self.tx, "pool", None):
             close_if_broken(self.tx)  # a query, which the time limit must cover

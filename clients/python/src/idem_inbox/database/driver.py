@@ -5,9 +5,7 @@ from typing import Any, Protocol
 
 from ..runtime.interface import Runtime
 from .cancel import Canceller
-from .connection import IN_TRANSACTION
 from .interface import Rows, T
-from .settings import MARK
 
 
 class Disconnector(Protocol):
@@ -39,14 +37,6 @@ class Loan(ABC):
 
     def make_canceller(self) -> Disconnector:
         return Canceller(self.connection)
-
-    def is_marked(self) -> bool:
-        """Whether the transaction that set the mark is still open, and can commit."""
-        if not self.is_held():
-            return False
-        info = self.connection.info
-        return bool(info.transaction_status == IN_TRANSACTION
-                    and info.parameter_status(MARK) == "on")
 
     @abstractmethod
     async def discard(self) -> None:

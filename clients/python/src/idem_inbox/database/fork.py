@@ -1,11 +1,23 @@
 """Notices connections that a process has inherited through a fork.
 
 Processes that share a connection mix their transactions, so that a claim can commit without its
-work. Drivers do not say who opened a connection, so this misses an ORM's own connections, and an
-inbox that is created after the fork.
+work. Drivers do not say who opened a connection, so this misses one that the package has neither
+used nor seen open before the fork.
 """
 import os
-from weakref import WeakSet
+from weakref import WeakKeyDictionary, WeakSet
+
+from ..messages.errors import UsageError
+
+_users: WeakKeyDictionary[object, int] = WeakKeyDictionary()  # the process of each connection
+
+
+def refuse_inherited(connection: object) -> None:
+    """Call it with the driver's own connection, before each transaction."""
+    pid = os.getpid()
+    if _users.setdefault(getattr(connection, "pgconn", connection), pid) != pid:
+        raise UsageError("another process has used this connection, so sharing it could lose"
+                         " work; connect after the fork")
 
 
 class ForkWatch:

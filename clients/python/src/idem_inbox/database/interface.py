@@ -22,18 +22,15 @@ class Adapter(Protocol):
 
 
 class Database(Protocol):
-    """What an Inbox's outbox needs of its transactions."""
+    """The transactions of a runner or of an Inbox, for the parts that serve both."""
 
-    async def run(self, work: Callable[[Any], Awaitable[T]]) -> T:
+    async def run(self, work: Callable[[Any], Awaitable[T]], is_urgent: bool = True) -> T:
         """Commits work that has no handler."""
+
+    async def run_read_committed(self, work: Callable[[Any], Awaitable[T]]) -> T:
+        """The same for work that would conflict with other processes at a higher level."""
 
     async def statement(self, sql: str, *values: object) -> Rows:
         """Runs it in a transaction of its own."""
 
-    async def if_available(self, function: str, sql: str, *values: object) -> Rows | None:
-        """Returns None if the database or the role's grant is older than the function."""
-
     def query(self, tx: Any, sql: str, *values: object) -> Awaitable[Rows]: ...
-
-    async def query_as_consumer(self, tx: Any, sql: str, *values: object) -> Rows:
-        """For a statement in or after a handler, which may have changed the role or search path."""

@@ -96,10 +96,6 @@ class AsyncpgLoan(SessionLoan):
     def make_canceller(self) -> Disconnector:
         return AsyncpgCanceller(self.connection)
 
-    def is_marked(self) -> bool:
-        """asyncpg does not tell a failed transaction from a sound one, so the server is asked."""
-        return False
-
     def invalidate(self, record: Any) -> None:
         """Does not wait, because a cancellation here would cost the pool this place for good."""
         self._close()

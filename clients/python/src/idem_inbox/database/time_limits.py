@@ -5,7 +5,7 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
-from ..messages.errors import RunnerStopped, classify
+from ..messages.errors import READ_ONLY, RunnerStopped, classify, sqlstate
 from ..runtime.interface import Signal
 from .driver import Disconnector, Driver, Loan
 
@@ -19,7 +19,7 @@ class Job:
     value: Any = None
     error: Exception | None = None
     has_sent = has_sent_keyed = False  # a message without an ordering key, and one with it
-    has_reached_commit = is_abandoned = is_done = False
+    has_handler = has_reached_commit = is_abandoned = is_done = False
 
     async def run(self, work: Callable[[], Awaitable[object]]) -> bool:
         """Returns whether it ended in time. It has a context of its own."""
@@ -45,8 +45,10 @@ class Job:
             return False
         if self.loan is None:  # SQLAlchemy says so if one of the application's hooks has noticed
             return bool(getattr(error, "connection_invalidated", False))
-        return self.loan.is_condemned or (
-            self.loan.is_closed() and classify(error) == "disconnected")
+        if self.loan.is_closed() and classify(error) == "disconnected":
+            return True
+        # SQLAlchemy also closes a healthy connection, if a handler cancels its query.
+        return self.loan.is_condemned and (not self.has_handler or sqlstate(error) == READ_ONLY)
 
     def check(self) -> None:
         if self.is_abandoned:

@@ -79,7 +79,7 @@ class DueWork:
 
     async def _has_due(self, end: float) -> bool | None:
         seconds = end - RETURNING_SECONDS - time.monotonic()
-        if seconds <= 0 or not self._due_check.is_enabled:
+        if seconds <= 0:
             return None
         job, ended = Job(), self._runtime.signal()
         ask = partial(self._due_check.has_due, with_letters=len(self._loops) > 1)

@@ -1,9 +1,7 @@
 """The public methods that a runner and a relay both have."""
 from collections.abc import Callable
-from functools import cached_property
-from typing import Any, Self
+from typing import Self
 
-from ..messages.fallback import prefer_mixins
 from ..messages.types import Outgoing
 from ..outbox.destinations import OutboxMetrics
 from ..runtime.threads import run_blocking
@@ -16,8 +14,7 @@ class Hosted:
 
     _lifecycle: Service
 
-    # Unlike an attribute or a plain property, this gives way to a subclass's own of the same name.
-    @cached_property
+    @property
     def publish_timeout(self) -> float:
         return self._lifecycle.destinations.timeout
 
@@ -53,10 +50,6 @@ class Hosted:
 
 class HostedInThreads(Hosted):
     """A with statement starts and stops it."""
-
-    def __init_subclass__(cls, **options: Any) -> None:
-        super().__init_subclass__(**options)
-        prefer_mixins(cls, HostedInThreads, "run_due")
 
     def start(self, wait: bool = True) -> None:
         """Waits until a claim would work, and then starts the work in the background.
@@ -95,10 +88,6 @@ class HostedInThreads(Hosted):
 
 class HostedInTasks(Hosted):
     """An async with statement starts and stops it."""
-
-    def __init_subclass__(cls, **options: Any) -> None:
-        super().__init_subclass__(**options)
-        prefer_mixins(cls, HostedInTasks, "run_due")
 
     async def start(self, wait: bool = True) -> None:
         """Waits until a claim would work, unless wait is False, and starts the background work."""

@@ -6,10 +6,10 @@ from typing import Any
 
 from ..database.interface import Db, Tx
 from ..messages.types import Body, Message, Position, Result
-from ..outbox.outbox import Within
 from ..runtime.tasks import TaskRuntime
 from .calls import Core
 from .options import M
+from .outbox import Within
 
 
 async def _within(seconds: float, call: Callable[[], Awaitable[object]]) -> None:
@@ -49,15 +49,15 @@ class AsyncBase(Core[Db, Tx]):
                   on_done: Callable[[Tx, Message], Awaitable[object]]
                   | Callable[[Tx, Message, Any], Awaitable[object]] | None = None,
                   lease: float = 60) -> Result:
-        return (await self._deliver("act", [message],
-                                    self._act(message, effect, was_done, on_done, lease)))[0]
+        return await self._deliver_act(
+            message, self._act(message, effect, was_done, on_done, lease))
 
     async def sweep(self, older_than: float = 60) -> int:
         return await self._outbox.sweep(older_than)
 
     async def send(self, tx: Tx, cause: Message | Position, destination: str, body: Body,
                    headers: Mapping[str, object] | None = None) -> str:
-        return await self._send(tx, cause, destination, body, headers)
+        return await self._outbox.send(tx, cause, destination, body, headers)
 
     def _publish_limit(self, is_requested: bool) -> Within:
         return _within

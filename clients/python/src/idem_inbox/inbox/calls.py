@@ -5,20 +5,16 @@ from functools import cached_property, partial
 from typing import Literal
 
 from ..database.interface import Db, Rows, Tx
-from ..database.parking import can_be_retried
+from ..database.parking import new_substitute_id
 from ..database.statements import interval
-from ..messages.envelope import to_message
+from ..messages.envelope import Envelope
 from ..messages.error_text import describe
-from ..messages.errors import (
-    NO_COMMIT,
-    RetryLater,
-    TransactionEnded,
-    UsageError,
-    classify,
-    raise_if_no_verdict,
-)
-from ..messages.log import log, log_result
-from ..messages.types import Call, Message, Position, Result, label_of
+from ..messages.errors import NO_COMMIT, RetryLater, UsageError, raise_if_no_verdict
+from ..messages.events import Event
+from ..messages.handling import any_running_handler
+from ..messages.log import log, log_result, remedy
+from ..messages.types import Call, Message, Position, Result, key_of, label_of
+from ..runner.letter_store import BUSY_SECONDS
 from . import memory
 from .chore import Chore
 from .options import LONGEST_PAUSE
@@ -30,6 +26,7 @@ Operation = Literal["process", "act", "retry"]
 RETRY_LIMIT = 100
 RETRY_SECONDS = 5  # of run_due(), which keeps the consumer from its broker meanwhile
 SWEEP_AFTER = 60
+LEASE_SECONDS = 60  # after which a try that has not ended may have killed its process
 
 
 class Core(SideEffects[Db, Tx]):
@@ -52,6 +49,15 @@ class Core(SideEffects[Db, Tx]):
                 self._errors_in_a_row += 1
             await self._runtime.sleep(pause)
         return results
+
+    async def _deliver_act(self, message: Message, work: Awaitable[list[Result]]) -> Result:
+        """A handler that ignored the verdict would commit without its side effect."""
+        [result] = await self._deliver("act", [message], work)
+        if result.verdict != "ack" and any_running_handler():
+            why = describe(result.error) if result.error else result.outcome
+            raise RuntimeError("act() has neither performed its side effect nor found it done"
+                               f" ({why})") from result.error
+        return result
 
     async def _observed(self, operation: Operation, messages: Sequence[Message | Position],
                         work: Awaitable[list[Result]]) -> list[Result]:
@@ -82,39 +88,36 @@ class Core(SideEffects[Db, Tx]):
         max_wait = self._max_wait or (None if seconds is None else interval(seconds))
         # One at a time: taking counts an attempt, and a letter may be slow or end the process.
         for _ in range(limit):
-            rows = await self._tx.if_available(
-                "idem_retry_next", self._sql.retry_next, self._consumer)
-            if not rows:
+            letters = await self._letters.take(1, LEASE_SECONDS, most_unreported=1)
+            if not letters:
                 break
-            [[message_id, body, headers, payload, reason]] = rows
-            message, done = to_message(message_id, body, headers, payload), Round()
+            [letter] = letters
+            envelope, done = self._letters.begin_try(letter), Round()
             [result] = await self._observed(
-                "retry", [message], self._retry_letter(message, max_wait, handler, done)
-                if can_be_retried(message_id, body, payload)
-                else self._parking.park_again(message, reason))
+                "retry", [envelope.message], self._retry_letter(envelope, max_wait, handler, done)
+                if letter.can_be_retried
+                else self._parking.park_again(envelope.message, letter.reason))
             processed += result.verdict != "dead" and done.outcomes == ["claimed"]
             if seconds is not None and time.monotonic() >= started + seconds:
                 break
         return processed
 
-    async def _retry_letter(self, message: Message, max_wait: str | None,
+    async def _retry_letter(self, envelope: Envelope, max_wait: str | None,
                             handler: Callable[[Tx, Message], object], done: Round) -> list[Result]:
-        key = (message.id, self._consumer)
+        message = envelope.open()
 
         def claim(tx: Tx) -> Awaitable[Rows]:
-            return self._tx.query(tx, self._sql.claim_retry, *key, max_wait)
+            return self._tx.query(tx, self._sql.claim_retry, message.id, self._consumer, max_wait)
 
         try:
             await self._tx.commit(partial(self._work, claim, [message], handler, done), done.late)
         except Exception as error:
             raise_if_no_verdict(error)
-            if not done.outcomes:
-                raise
-            [[is_open]] = await self._tx.statement(
-                self._sql.fail_again, *key, describe(error), classify(error) != "invalid")
-            if not is_open and isinstance(error, TransactionEnded):
+            if await self._letters.fail(envelope, error, new_substitute_id()) is Event.HALF_DONE:
                 raise UsageError(NO_COMMIT) from error
             return [Result("dead", error=error)]
+        if done.outcomes == ["busy"]:
+            await self._letters.postpone(key_of(message), BUSY_SECONDS)
         return await self._settle([message], done)
 
     @cached_property
@@ -140,8 +143,8 @@ class Core(SideEffects[Db, Tx]):
         except Exception as error:
             if not (overlaps and isinstance(error, UsageError)):
                 raise_if_no_verdict(error)
-            log.warning("consumer %a: %s failed, and will be repeated (%s)", self._consumer,
-                        chore.name, describe(error), exc_info=error)
+            log.warning("consumer %a: %s failed, and will be repeated (%s)%s", self._consumer,
+                        chore.name, describe(error), remedy(error), exc_info=error)
             return 0
         finally:
             chore.end(started)

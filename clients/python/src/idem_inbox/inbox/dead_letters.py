@@ -38,21 +38,21 @@ class DeadLetters(Base[Db, Tx]):
 
     async def _fail(self, message: Message, error: Exception | None, reason: str,
                     body: bytes | None) -> bool | None:
-        """Returns None if idem_fail() is unavailable, or refuses the id or the size."""
+        """Returns None if idem_fail() refuses the id or the size."""
         if is_too_large_to_retry(body):
             return None
         headers = encode_incoming(getattr(message, "headers", None),
                                   TEXT_BODY if isinstance(message.body, str) else None)
         again = error is None or classify(error) != "invalid"
         try:
-            rows = await self._compared(lambda sql: self._tx.if_available(
-                "idem_fail", sql.fail, key_of(message), self._consumer, reason, body, headers,
+            [[is_open]] = await self._compared(lambda sql: self._tx.statement(
+                sql.fail, key_of(message), self._consumer, reason, body, headers,
                 sql.content(message), again))
         except Exception as refusal:
             if classify(refusal) != "invalid":
                 raise
             return None
-        return None if rows is None else bool(rows[0][0])
+        return bool(is_open)
 
     async def _dead_as_substitute(self, own_id: object, error: Exception | None, reason: str,
                                   body: bytes | None) -> None:

@@ -1,18 +1,20 @@
 """An inbox's options, and the parts that it builds from them."""
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import Generic, Literal, TypeVar
 
 from ..database.consumer import Consumer
 from ..database.fork import ForkWatch
+from ..database.installation import TO_CONSUME, TO_SEND
 from ..database.interface import Adapter, Db, Tx
-from ..database.parking import Parking
 from ..database.statements import interval
 from ..messages.errors import UsageError
-from ..messages.types import Body, Call, Message, Outgoing, Position
-from ..outbox.outbox import Outbox, Within
+from ..messages.events import CauseLog
+from ..messages.types import Call, Message, Outgoing, Position
+from ..runner.letter_store import LetterStore
 from ..runtime.interface import Runtime
+from .outbox import Outbox, Within
 from .transactions import InboxTransactions
 
 M = TypeVar("M", bound=Message | Position)
@@ -71,8 +73,10 @@ class Base(ABC, Generic[Db, Tx]):
         self._store_dead = store_dead
         self._retry_for = retry_for
         self._observe = observe
-        self._tx = InboxTransactions(consumer, adapter, self._runtime, ForkWatch(database))
-        self._parking = Parking(named, self._tx.statement)
+        self._tx = InboxTransactions(named, adapter, self._runtime, ForkWatch(database),
+                                     TO_SEND if publish else TO_CONSUME)
+        self._letters = LetterStore(named, self._tx, CauseLog(consumer))
+        self._parking = self._letters.parking
         self._outbox = Outbox(named, self._tx, self._runtime, publish,
                               30 if publish_timeout is None else publish_timeout,
                               self._publish_limit(is_requested=publish_timeout is not None))
@@ -87,11 +91,3 @@ class Base(ABC, Generic[Db, Tx]):
     @abstractmethod
     def _repeating(self, seconds: float,
                    job: Callable[[], Awaitable[None]]) -> AbstractAsyncContextManager[None]: ...
-
-    async def _send(self, tx: Tx, cause: Message | Position, destination: str, body: Body,
-                    headers: Mapping[str, object] | None) -> str:
-        if body is None and not (await self._tx.query_as_consumer(
-                tx, self._sql.can_send_null, self._sql.prefix))[0][0]:
-            self._tx.do_without("idem_send", "the inbox is older")
-            body = b""
-        return await self._outbox.send(tx, cause, destination, body, headers)

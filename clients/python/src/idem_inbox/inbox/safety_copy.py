@@ -42,9 +42,9 @@ class Keeping(Base[Db, Tx]):
         seconds = max(self._retry_for, 2 * max(self._pause, LONGEST_PAUSE))
         delay = interval(min(seconds, LONGEST_WAIT))
 
-        async def receive(sql: Statements) -> Rows | None:
-            return await self._tx.if_available("idem_receive", sql.receive, *key, envelope.body,
-                                               envelope.headers, sql.content(message), delay)
+        async def receive(sql: Statements) -> Rows:
+            return await self._tx.statement(sql.receive, *key, envelope.body, envelope.headers,
+                                            sql.content(message), delay)
 
         async def postpone(tx: Tx) -> None:
             if is_at_risk:  # without a body, so that the broker's next copy is still claimed
@@ -52,10 +52,10 @@ class Keeping(Base[Db, Tx]):
             await self._tx.query(tx, self._sql.postpone, *key, delay)
 
         try:
-            rows = await self._compared(receive)
+            [[is_open, *_]] = await self._compared(receive)
         except Exception as refusal:
             if not is_refusal(refusal):
                 raise
             return
-        if rows and rows[0][0]:
+        if is_open:
             await self._tx.run(postpone)

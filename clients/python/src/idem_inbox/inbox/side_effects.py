@@ -14,8 +14,9 @@ from ..messages.errors import (
     classify,
     raise_if_no_verdict,
 )
-from ..messages.handling import running_handler
+from ..messages.handling import any_running_handler
 from ..messages.log import log
+from ..messages.returned import raise_if_failure
 from ..messages.types import Message, Result, bytes_of, key_of, retry
 from . import memory
 from .processing import Processing, Round
@@ -83,11 +84,9 @@ class SideEffects(Processing[Db, Tx]):
         return await self._settle([message], done, two_phase=True)
 
     async def _begin_attempt(self, message: Message, lease: float) -> tuple[str, int | None]:
-        key, handling = (key_of(message), self._consumer), running_handler()
+        key, handling = (key_of(message), self._consumer), any_running_handler()
         # The names alone do not prove it, since this inbox may be in another database.
         may_be_own = handling is not None and key == (handling.message_id, handling.consumer)
-        if handling:
-            handling.warn_of_act()
         max_wait = "0" if may_be_own else self._max_wait
         [[outcome, attempt]] = await self._compared(lambda sql: self._tx.statement(
             sql.begin, *key, sql.content(message), interval(lease), max_wait))
@@ -115,7 +114,8 @@ class SideEffects(Processing[Db, Tx]):
         After any other error the effect may still happen, so was_done must wait for the lease.
         """
         try:
-            return await self._runtime.call(effect, message), None
+            raise_if_failure(value := await self._runtime.call(effect, message))
+            return value, None
         except InvalidMessage as error:
             return None, error
         except Exception as error:

@@ -7,10 +7,10 @@ from typing import Any
 
 from ..database.interface import Db, Tx
 from ..messages.types import Body, Message, Position, Result
-from ..outbox.outbox import Within
 from ..runtime.threads import ThreadRuntime, run_blocking
 from .calls import Core
 from .options import M
+from .outbox import Within
 
 
 async def _within(seconds: float, call: Callable[[], Awaitable[object]]) -> None:
@@ -36,8 +36,8 @@ class SyncBase(Core[Db, Tx]):
 
         The verdict is:
         ack: for committed work or a duplicate, also if an ORM's callback fails after the commit.
-        dead, and never retried: for a mismatch, an invalid id, InvalidMessage, or an error of
-            SQLSTATE class 22 or 54.
+        dead, and never retried: for a mismatch, an invalid id, InvalidMessage, an error of
+            SQLSTATE class 22 or 54, or a handler that has ended its transaction and gone on.
         retry, without a limit: for any other outcome or error of the claim, or RetryLater.
         retry, for the time retry_for: for a transient error, which is a network error, a timeout,
             HTTP 408, 429 or 502 to 504, or a missing table or privilege.
@@ -80,20 +80,24 @@ class SyncBase(Core[Db, Tx]):
             | None = None, lease: float = 60) -> Result:
         """Performs a side effect outside the database, under a lease that a thread renews.
 
-        effect: may raise RetryLater or InvalidMessage only if it certainly did not happen. If it
-            queries the database, the inbox needs a pool.
+        effect: may raise RetryLater or InvalidMessage only if it certainly did not happen. A
+            returned failure counts as raised; see Effect. If it queries the database, the inbox
+            needs a pool.
         was_done: tells whether an interrupted attempt succeeded; None means unknown. The first
             delivery after the end of the lease calls it.
         on_done: runs in the transaction that completes the record. If it requires a third argument,
             that is the effect's value, or None after was_done has returned True.
+
+        Inside a handler, this raises unless the verdict is ack, so that the handler fails too.
         """
-        return run_blocking(self._deliver(
-            "act", [message], self._act(message, effect, was_done, on_done, lease)))[0]
+        return run_blocking(self._deliver_act(
+            message, self._act(message, effect, was_done, on_done, lease)))
 
     def sweep(self, older_than: float = 60) -> int:
         """Publishes and counts what has been unsent for that many seconds. Raises if some fail.
 
-        That includes what was sent through an inbox without the option publish.
+        That includes what was sent through an inbox without the option publish. It leaves the
+        message of an effect to a runner or relay.
         """
         return run_blocking(self._outbox.sweep(older_than))
 
@@ -103,7 +107,7 @@ class SyncBase(Core[Db, Tx]):
 
         Django's TestCase never commits, so test the publishing in a TransactionTestCase.
         """
-        return run_blocking(self._send(tx, cause, destination, body, headers))
+        return run_blocking(self._outbox.send(tx, cause, destination, body, headers))
 
     def _publish_limit(self, is_requested: bool) -> Within:
         # Only a second thread can be abandoned, and many broker clients allow none.

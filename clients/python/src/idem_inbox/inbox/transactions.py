@@ -1,53 +1,47 @@
 """An inbox's transactions, which run in the caller's thread or task, without a time limit."""
-import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
 from ..database.conflicts import repeat_conflicts
+from ..database.consumer import Consumer
 from ..database.fork import ForkWatch
+from ..database.installation import INBOXES, named_inbox
 from ..database.interface import Adapter, Rows, T
 from ..database.scope import query_in_claim_scope
 from ..database.time_limits import current_job
-from ..messages.error_text import describe
-from ..messages.errors import UNAVAILABLE, sqlstate
 from ..messages.log import log, log_late
 from ..runtime.interface import Runtime
 
-RECHECK_SECONDS = 60
-# The functions that are new in 1.3 or later, and what happens without them.
-WITHOUT = {
-    "idem_fail": "dead letters are parked at once",
-    "idem_retry_next": "dead letters are not retried",
-    "idem_unsent_ready": "a stream's messages may be published out of order",
-    "idem_unsent_take": "the sweeper publishes inside a transaction, and can be blocked",
-    "idem_unsent_fail": "failures to publish are not recorded",
-    "idem_send": "a body of None is sent as an empty one",
-    "idem_receive": "a message that gets the verdict retry is kept only by the broker",
-}
-
 
 class InboxTransactions:
-    def __init__(self, consumer: str, adapter: Adapter, runtime: Runtime, fork: ForkWatch) -> None:
-        self._consumer = consumer
+    def __init__(self, consumer: Consumer, adapter: Adapter, runtime: Runtime, fork: ForkWatch,
+                 functions: list[str]) -> None:
+        """functions: those that the role needs."""
+        self._consumer, self._schema = consumer.name, consumer.schema
         self._adapter = adapter
         self._runtime = runtime
         self._fork = fork
-        self._unavailable_until: dict[str, float] = {}
+        self._functions = functions
+        self._is_checked = False
 
     async def commit(self, work: Callable[[Any], Awaitable[T]], late: list[Exception]) -> T:
         if self._fork.has_inherited:  # no error, because a daemon may be its connection's only user
             self._fork.connected_pid = None
             log.warning("consumer %a: this process has inherited its connections. If another one"
                         " uses them too, work can be lost; connect after the fork.", self._consumer)
+        if not self._is_checked:
+            work = partial(self._check_first, work)
         return await repeat_conflicts(self._runtime, partial(self._adapter.transact, work, late))
 
-    async def run(self, work: Callable[[Any], Awaitable[T]]) -> T:
+    async def run(self, work: Callable[[Any], Awaitable[T]], is_urgent: bool = True) -> T:
         late: list[Exception] = []
         result = await self.commit(work, late)
         for error in late:
             log_late(self._consumer, error)
         return result
+
+    run_read_committed = run  # the isolation level is the application's
 
     async def statement(self, sql: str, *values: object) -> Rows:
         return await self.run(lambda tx: self.query(tx, sql, *values))
@@ -61,22 +55,10 @@ class InboxTransactions:
         return await query_in_claim_scope(partial(self._adapter.query, tx), self._consumer, scope,
                                           sql, *values)
 
-    async def if_available(self, function: str, sql: str, *values: object) -> Rows | None:
-        if time.monotonic() < self._unavailable_until.get(function, 0):
-            return None
-        try:
-            return await self.statement(sql, *values)
-        except Exception as error:
-            if sqlstate(error) not in UNAVAILABLE:
-                raise
-            self.do_without(function, describe(error))
-        return None
-
-    def do_without(self, function: str, why: str) -> None:
-        if function not in self._unavailable_until:
-            version = "1.4" if function == "idem_receive" else "1.3"
-            log.warning("consumer %a: %s() of version %s is unavailable (%s), so %s. If the inbox "
-                        "is in another schema, pass it as schema=...; otherwise update it to %s "
-                        "and repeat idem_grant() for this role.",
-                        self._consumer, function, version, why, WITHOUT[function], version)
-        self._unavailable_until[function] = time.monotonic() + RECHECK_SECONDS
+    async def _check_first(self, work: Callable[[Any], Awaitable[T]], tx: Any) -> T:
+        """Without an inbox, the work fails with the server's own error."""
+        if inbox := named_inbox(await self.query(tx, INBOXES, self._functions), self._schema):
+            inbox.require_version()
+            inbox.require_grants()
+            self._is_checked = True
+        return await work(tx)

@@ -1,7 +1,6 @@
 """Turns a message into what the database stores, and back."""
 import json
 import math
-import re
 from copy import copy
 from dataclasses import dataclass, replace
 from typing import Self
@@ -11,30 +10,20 @@ from .names import stored_key, valid_id
 from .properties import from_note, to_note
 from .types import Id, Message, bytes_of, key_of
 
-ESCAPE = re.compile(rb"\\(\\|[0-3][0-7][0-7])")
 
-
-def _unescape(found: re.Match[bytes]) -> bytes:
-    return b"\\" if found[1] == b"\\" else bytes([int(found[1], 8)])
-
-
-def to_message(message_id: str | None, body: bytes | memoryview | None, headers: str | None,
-               payload: str | None) -> Message:
-    """The headers and the payload are JSON text."""
-    if headers is None and body is not None:
+def to_message(message_id: str | None, body: bytes | memoryview | None,
+               headers: str | None) -> Message:
+    """The headers are JSON text."""
+    if body is None:
+        return Message(message_id)
+    if headers is None:
         return Message(message_id, bytes(body), headers=_headers.StoredHeaders())
     fields = _headers.decode(headers)
     if not isinstance(fields, dict):
-        fields = json.loads(headers or "{}")
+        fields = json.loads(headers)
     notes = _headers.pop_notes(fields)
     fields = _headers.StoredHeaders(fields)
     fields.ignores_case = bool(fields.pop(_headers.IGNORE_CASE, False))
-    if body is None:
-        if payload is None:
-            return Message(message_id)
-        # The packages store a body as a JSON string, made by encode(body, 'escape').
-        body = (ESCAPE.sub(_unescape, json.loads(payload).encode()) if payload.startswith('"')
-                else payload.encode())
     properties, key = notes.get(_headers.PROPERTIES), notes.get(_headers.KEY)
     message = Message(message_id, bytes(body), headers=fields,
                       properties=from_note(properties) if properties else None,
@@ -91,9 +80,9 @@ class Envelope:
 
     def view(self) -> Message:
         """Returns the message as a handler would see it, even if it has no id."""
-        return to_message(valid_id(self.message.id), self.body, self.headers, None)
+        return to_message(valid_id(self.message.id), self.body, self.headers)
 
     def open(self) -> Message:
-        message = to_message(key_of(self.message), self.body, self.headers, None)
+        message = to_message(key_of(self.message), self.body, self.headers)
         message.try_number = self.try_number
         return message

@@ -6,7 +6,6 @@ from uuid import UUID
 
 from .copies import keep_in_copies
 from .errors import InvalidMessage, UsageError, raise_if_no_verdict
-from .fallback import fallback, prefer_mixins
 from .handling import running_handler
 from .properties import NO_PROPERTIES, Properties
 
@@ -32,8 +31,8 @@ class Message:
     # Not fields, which would reorder those of a subclass that has the same names.
     redelivered = False
     try_number = 1
-    properties = fallback(lambda _: NO_PROPERTIES)
-    key = fallback(lambda _: cast(Id, None))
+    properties = NO_PROPERTIES
+    key = cast(Id, None)
 
     def __init__(self, id: Id, body: Body = None, *, headers: Mapping[str, Any] | None = None,
                  redelivered: bool = False, properties: Properties | None = None,
@@ -49,12 +48,6 @@ class Message:
             self.properties = self._idem_properties = properties
         if key is not None:
             self.key = self._idem_key = key
-
-    def __init_subclass__(cls: Any, **options: Any) -> None:
-        super().__init_subclass__(**options)
-        prefer_mixins(cls, Message, "send")
-        if hasattr(cls, "__getattr__") and cls.send is Message.send:  # a wrapper around a record
-            cls.send = property(lambda wrapper: wrapper.__getattr__("send"))
 
     def send(self, destination: str, body: Body, headers: Mapping[str, object] | None = None, *,
              properties: Properties | None = None) -> Any:
@@ -123,9 +116,7 @@ class Outgoing:
     body: bytes | None
     headers: dict[str, Any]
     # Not fields, so that equality and asdict() cover only those above.
-    properties = fallback(lambda _: NO_PROPERTIES)
-    idempotency_key = fallback(lambda outgoing: str(outgoing.id))
-    """For an effect to pass to the other system. It is the same in every attempt."""
+    properties = NO_PROPERTIES
 
     def __init__(self, id: str, destination: str, body: bytes | None, headers: dict[str, Any], *,
                  properties: Properties | None = None, idempotency_key: str | None = None) -> None:
@@ -134,6 +125,11 @@ class Outgoing:
             vars(self)["properties"] = properties
         if idempotency_key is not None:
             vars(self)["idempotency_key"] = idempotency_key
+
+    @property
+    def idempotency_key(self) -> str:
+        """For an effect to pass to the other system. It is the same in every attempt."""
+        return str(vars(self).get("idempotency_key", self.id))
 
 
 keep_in_copies(Outgoing, properties="properties", idempotency_key="idempotency_key")

@@ -21,7 +21,7 @@ class Place:
     """on_turn is called once: when the place is first, or has been evicted."""
 
     is_waiting = True
-    is_evicted = False
+    is_evicted = has_left = False
 
     def __init__(self, key: str, on_turn: Callable[[], None]) -> None:
         self.key = key
@@ -46,9 +46,9 @@ class Lanes:
         """May be repeated. Evicting the later places keeps them from overtaking this one."""
         woken = []
         with self._lock:
-            lane = self._lanes.get(place.key)
-            if lane is None or place not in lane:
+            if place.has_left or place.is_evicted:
                 return
+            place.has_left, lane = True, self._lanes[place.key]
             while evict_later and lane[-1] is not place:
                 lane[-1].is_evicted = True
                 woken.append(lane.pop())

@@ -22,21 +22,18 @@ class ConcurrencyLimit:
     So serial calls only overlap less, and the application's function must still be thread-safe.
     Node.js limits the same calls by another algorithm, in clients/node/src/outbox/throttle.ts.
 
-    effect: its name, or None for the publisher. On an inbox without leases, None is for everything.
+    effect: its name, or None for the publisher.
     """
 
-    def __init__(self, effect: str | None, destinations: Destinations, *, has_leases: bool,
-                 is_async: bool, slots: int, publish_concurrency: int | None,
-                 serial_timeout: float) -> None:
+    def __init__(self, effect: str | None, destinations: Destinations, *, is_async: bool,
+                 slots: int, publish_concurrency: int | None, serial_timeout: float) -> None:
         self.effect = effect
         self._destinations = destinations
         self._slots = slots
         self._has_serial_timeout = serial_timeout < math.inf
         self._shared = None if effect is None else destinations.effects.limits.get(effect)
 
-        if not has_leases:  # nothing is renewed, so no message may wait for long
-            size, has_serial_calls = MOST_SERIAL if self._has_serial_timeout else 1, True
-        elif self._shared:
+        if self._shared:
             size, has_serial_calls = self._shared.concurrency, False
         elif effect is not None:
             size, has_serial_calls = MOST_SERIAL, True

@@ -11,9 +11,9 @@ from typing import Any, Protocol
 from ..database.time_limits import Job, TimeLimits
 from ..messages import tracing
 from ..messages.errors import UsageError
+from ..messages.returned import raise_if_failure
 from ..messages.types import Outgoing
 from ..runtime.interface import Runtime
-from . import stored_form
 from .effect_record import Hold
 from .effects import Effects
 
@@ -37,7 +37,7 @@ class OutboxMetrics:
 
     dropped: how many of the published messages RabbitMQ had no queue for, with mandatory=False.
     oldest_unsent_seconds: for all processes, as of at most a few seconds ago. It is None until it
-        has been measured, and on an inbox older than 1.6.
+        has been measured.
     """
 
     publishing: Counts
@@ -97,6 +97,7 @@ def require_confirmation(result: Any) -> None:
             raise RuntimeError("publishing was cancelled")
         if isinstance(error := read("exception"), Exception):
             raise error
+    raise_if_failure(result)
 
 
 class Destinations:
@@ -128,20 +129,21 @@ class Destinations:
         lost, _ = self._recent_loss(destination)
         return lost >= min(FAILING_SECONDS, self.timeout)
 
-    async def deliver(self, outgoing: Outgoing, job: Job, hold: Hold | None = None) -> bool:
+    async def deliver(self, outgoing: Outgoing, job: Job, hold: Hold) -> bool:
         """Has no time limit. Returns whether the message has been deleted too."""
-        name = outgoing.destination
+        if outgoing.destination not in self.effects.by_name:
+            await self.publish_one(outgoing)
+            return False
         with tracing.producer_span(self._sender, outgoing):
-            if name in self.effects.by_name:
-                return await self.effects.perform(outgoing, job, hold)
-            if stored_form.is_effect(outgoing):  # only the take of an older inbox returns it
-                raise LookupError(f"this process lacks the effect {name!r}")
+            return await self.effects.perform(outgoing, job, hold)
+
+    async def publish_one(self, outgoing: Outgoing) -> None:
+        with tracing.producer_span(self._sender, outgoing):
             if self.publish is None:
-                raise LookupError(f"the destination {name!r} is no effect, and there is no"
-                                  " publisher")
+                raise LookupError(f"the destination {outgoing.destination!r} is no effect, and"
+                                  " there is no publisher")
             require_confirmation(await self._limits.callback(
                 partial(self._runtime.call, self.publish, outgoing)))
-            return False
 
     async def publish_to(self, broker: Broker, outgoing: Outgoing) -> None:
         """The same in the event loop of a packaged publisher."""

@@ -16,12 +16,9 @@ class DueCheck:
         self._destinations = destinations
         self._older_than = interval(older_than)
         self._log = log
-        self.is_enabled = False  # without polling, on an inbox of 1.10 or later
 
     async def has_due(self, with_letters: bool) -> bool | None:
-        """Returns None if the database cannot tell."""
-        if not self.is_enabled:
-            return None
+        """Returns None if the database is unavailable."""
         with self._log.catching(Event.WAITING_FOR_DATABASE):
             [[answer]] = await self._transactions.run_read_committed(
                 lambda tx: self._transactions.query(

@@ -1,4 +1,4 @@
-"""The dispatcher's side of the database: one transaction records what has ended, and takes more."""
+"""For the dispatcher and for sweep(): one transaction records what has ended, and takes more."""
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -8,10 +8,9 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from ..database.consumer import Consumer
-from ..database.interface import Rows
+from ..database.interface import Database
 from ..database.statements import interval
 from ..database.time_limits import Job
-from ..database.transactions import Transactions
 from ..runtime.interface import Signal
 from .effect_record import NO_TRY
 from .failures import Failure
@@ -120,11 +119,12 @@ def _to_lock_first(asked: Round) -> list[str]:
 class LeaseStore:
     """older_than: for how many seconds a claim's unkeyed messages are left to its handler."""
 
-    def __init__(self, sender: Consumer, transactions: Transactions, older_than: float,
+    def __init__(self, sender: Consumer, transactions: Database, older_than: float, lease: float,
                  effects: Sequence[str], destinations: Sequence[str] | None) -> None:
         self._sender = sender
         self._transactions = transactions
         self._older_than = interval(older_than)
+        self._lease = interval(lease)
         self._effects = list(effects)
         self._destinations = None if destinations is None else list(destinations)
 
@@ -145,50 +145,13 @@ class LeaseStore:
             await query(sql.unsent_report, name, *_ids_and_tries(leases),
                         *map(list, zip(*failures, strict=True)))
         if asked.renewing:
-            held = await query(sql.unsent_renew, name, *_ids_and_tries(asked.renewing),
-                               interval(LEASE_SECONDS))
+            held = await query(sql.unsent_renew, name, *_ids_and_tries(asked.renewing), self._lease)
             answer.lost = {lease.id for lease in asked.renewing} - {each for [each] in held}
         if asked.takes:
             rows = await query(sql.unsent_lease, *map(list, zip(*asked.takes, strict=True)), name,
-                               self._older_than, interval(LEASE_SECONDS), self._destinations,
-                               self._effects)
+                               self._older_than, self._lease, self._destinations, self._effects)
             for effect, *columns in rows:
                 answer.taken.setdefault(effect, []).append(Lease(*columns))
         if asked.measures_age:
             [[answer.oldest_unsent_seconds]] = await query(sql.unsent_age, name)
         return answer
-
-
-class OlderLeaseStore:
-    """The same on an inbox of 1.4 or 1.5, which cannot select destinations, or end a lease early.
-
-    So there is one take for everything, and a lease has to outlast a publish.
-    """
-
-    def __init__(self, sender: Consumer, transactions: Transactions, older_than: float,
-                 publish_timeout: float) -> None:
-        self._sender = sender
-        self._transactions = transactions
-        self._times = interval(older_than), interval(publish_timeout + 5)
-
-    async def exchange(self, asked: Round) -> Answer:
-        return await self._transactions.run(partial(self._exchange, asked))
-
-    async def _exchange(self, asked: Round, tx: Any) -> Answer:
-        query, sql = partial(self._transactions.query, tx), self._sender.sql
-        if asked.confirmed:
-            await query(sql.sent, asked.confirmed)
-        for lease, failure in asked.failed:
-            await query(sql.unsent_fail, lease.id, failure.reason, failure.retry)
-        leases: list[Lease] = []
-        for _, count, free_bytes in asked.takes:
-            # One at a time, because a larger take can return several messages of a queue.
-            while len(leases) < count and free_bytes > 0:
-                rows: Rows = await query(sql.unsent_take, self._sender.name, 1, *self._times)
-                if not rows:
-                    break
-                [[new_id, destination, body, headers, message_id, _]] = rows
-                leases.append(Lease(new_id, 1, 0, message_id, destination, body, headers,
-                                    has_key=False, stored_reason=None))
-                free_bytes -= len(body or b"")
-        return Answer({None: leases})

@@ -1,8 +1,8 @@
 """Stores an outgoing message in a transaction that the application owns."""
 from collections.abc import Awaitable, Callable, Hashable, Mapping
-from uuid import uuid4
 
-from ..database.consumer import INBOXES, Consumer, check_name, choose_schema
+from ..database.consumer import check_name
+from ..database.installation import INBOXES, choose_inbox
 from ..database.interface import Rows
 from ..database.statements import prefix
 from ..messages.errors import UsageError
@@ -16,12 +16,6 @@ Query = Callable[..., Awaitable[Rows]]
 NO_TRANSACTION = "send() needs an open transaction, so that the message commits with your changes"
 MOST_KNOWN = 1000
 
-# The rows of INBOXES, and whether this role may call idem_enqueue() there.
-LOCATE = f"""
-    SELECT i.*, EXISTS (SELECT FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace
-                        WHERE n.nspname = i.nspname AND p.proname = 'idem_enqueue'
-                          AND has_function_privilege(p.oid, 'EXECUTE'))
-    FROM ({INBOXES}) i"""
 # An inbox that was installed later takes over once it is on the search path.
 NO_OTHER_INBOX = (" WHERE coalesce(to_regprocedure('idem_version()') = to_regprocedure(%s::text),"
                   " true)")
@@ -47,12 +41,8 @@ async def send(query: Query, database: Hashable, sender: str, destination: str, 
             _known.pop((database, schema), None)
             raise
 
-    inboxes = await query(LOCATE)
-    found = choose_schema([row[:-1] for row in inboxes], None) if schema is None else schema
-    if not any(row[0] == found and row[-1] for row in inboxes):
-        if stored_form.KEY in note:
-            raise UsageError(stored_form.KEY_NEEDS_UPDATE)
-        return await _send_under_claim(query, Consumer(sender, found, "none"), message)
+    inboxes = await query(INBOXES, [])
+    found = choose_inbox(inboxes, schema).schema
     [[new_id]] = await _enqueue(query, prefix(found), False, sender, *message)
     # Among several inboxes, each request's search path decides.
     if (schema is not None or len(inboxes) == 1) and len(_known) < MOST_KNOWN:
@@ -65,12 +55,3 @@ async def _enqueue(query: Query, inbox: str, checks_path: bool, *values: object)
     if checks_path:
         return await query(sql + NO_OTHER_INBOX, *values, f"{inbox}idem_version()")
     return await query(sql, *values)
-
-
-async def _send_under_claim(query: Query, sender: Consumer, message: tuple[object, ...]) -> str:
-    """Before 1.6, every outgoing message belongs to a claim, so this makes one with a fresh id."""
-    sql, claim = sender.sql, (str(uuid4()), sender.name)
-    await query(f"SELECT {sql.claim_delivery}", *claim, None)
-    [[new_id]] = await query(sql.send, *message, *claim)
-    await query(sql.complete_claim, *claim)
-    return str(new_id)

@@ -12,9 +12,6 @@ from ..messages.types import Outgoing
 KEY, EFFECT, ID_NAME = "ordering_key", "idempotency_key", "id_name"
 # The header in which the packaged publishers pass the key on, for the receiver's find_key.
 ORDERING_HEADER = "idem-ordering-key"
-UPDATE = "run ALTER EXTENSION idem_inbox UPDATE, or install() for the portable edition"
-KEY_NEEDS_UPDATE = f"an ordering key needs version 1.6 of the inbox; {UPDATE}"
-NAME_NEEDS_UPDATE = f"the property id_name needs version 1.9 of the inbox; {UPDATE}"
 
 
 def to_outgoing(new_id: str, destination: str, body: bytes | memoryview | None,

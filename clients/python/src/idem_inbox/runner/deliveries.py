@@ -85,8 +85,6 @@ class Deliveries:
             raise error
         self._transactions.refuse_if_stopping()
         self._transactions.refuse_if_overdue(envelope.waits_until)
-        if envelope.key:
-            self._letters.require_keys()
         if envelope.problem:
             return await self._tries.fail(envelope, envelope.problem,
                                           is_patient=not delivery.only_store)
@@ -101,9 +99,9 @@ class Deliveries:
             await self._catch_up.wait(place.key)
         if envelope.key and not delivery.only_store and self._is_polling:
             await self._pacing.wait(envelope.key, self._transactions.refuse_if_stopping)
-        await self._slots.acquire(None if self._is_polling else partial(
-            self._transactions.refuse_if_overdue, envelope.waits_until))
+        await self._slots.acquire()
         try:
+            self._transactions.refuse_if_overdue(envelope.waits_until)
             if place and place.key == UNKEYED:  # the slot keeps the order from here on
                 self._lanes.leave(place)
             result = await self._tries.run(envelope)

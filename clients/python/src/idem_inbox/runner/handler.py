@@ -8,7 +8,6 @@ from ..database.interface import has_handler
 from ..database.time_limits import Job
 from ..messages import handling
 from ..messages.errors import UsageError
-from ..messages.events import CauseLog, Event
 from ..messages.types import Message, key_of
 from ..outbox.handler_outbox import HandlerOutbox
 from ..runtime.interface import Runtime
@@ -19,28 +18,28 @@ Sends = list[Coroutine[Any, Any, str]]
 
 class Handler:
     def __init__(self, consumer: str, function: Callable[[Any, Message], object], runtime: Runtime,
-                 outbox: HandlerOutbox, log: CauseLog) -> None:
+                 outbox: HandlerOutbox) -> None:
         self._consumer = consumer
         self.function = function
         self._runtime = runtime
         self._outbox = outbox
-        self._warn_of_act = partial(log.announce_once, Event.ACT_IN_HANDLER)
         self._running: set[Job] = set()
 
     async def call(self, job: Job, tx: Any, message: Message,
                    sent: list[handling.Sent] | None = None) -> object:
         sends: Sends = []
-        call = handling.Handling(self._consumer, key_of(message), self._warn_of_act,
+        call = handling.Handling(self._consumer, key_of(message),
                                  partial(self._send, sends, tx, message), sent)
         outer = handling.current.get()
         handling.current.set(call)
         has_handler.set(True)
+        job.has_handler = True
         self._running.add(job)
         try:
-            value = await self._runtime.call(self.function, tx, message)
+            with call:
+                value = await self._runtime.call(self.function, tx, message)
         finally:
             self._running.discard(job)
-            call.has_ended = True
             handling.current.set(outer)
         if sends and any(inspect.getcoroutinestate(each) != inspect.CORO_CLOSED for each in sends):
             raise UsageError("the handler must await message.send(), or nothing would be sent")

@@ -46,10 +46,9 @@ class Lifecycle(Service):
                          slots=slots)
         runtime, transactions, log = self.runtime, self._transactions, self.log
         self._finders = finders
-        self.needs_keys = finders.find_key is not None
         self.outbox = HandlerOutbox(consumer, transactions, runtime, self._limits, self._activities,
                                     self.destinations, self.dispatcher, self.deadlines, log, slots)
-        self._handler = Handler(consumer.name, handler, runtime, self.outbox, log)
+        self._handler = Handler(consumer.name, handler, runtime, self.outbox)
         self._letters = letters = LetterStore(consumer, transactions, log)
         self._slots = Slots(slots, runtime.signal)
         self._catch_up = CatchUp(slots, runtime.signal)
@@ -57,7 +56,7 @@ class Lifecycle(Service):
         self._tries = tries = Tries(consumer, self._handler, runtime, transactions, letters,
                                     self.outbox, observe, log)
         self._retry_loop = RetryLoop(
-            runtime, self._slots, letters, tries, self._catch_up, pacing,
+            runtime, transactions, self._slots, letters, tries, self._catch_up, pacing,
             Substitutes(finders, transactions, letters, tries), self._activities, self.deadlines,
             self._longest_try, log)
         self._deliveries = Deliveries(transactions, self._slots, letters, tries, self._catch_up,
@@ -143,20 +142,16 @@ class Lifecycle(Service):
         envelope = self._prepare(message, only_store=False).envelope
         return await SingleTry(self._driver, self.consumer, self._handler, envelope).run()
 
-    async def may_have_forgotten(self, message: Message) -> bool:
+    async def may_have_forgotten(self, message: Message, unless_new: bool) -> bool:
         envelope = self._prepare(message, only_store=False).envelope
         await self._await_start(is_patient=True, until=envelope.waits_until)
         return await self._transactions.persist(
-            partial(may_have_forgotten, self._transactions, self.consumer, envelope),
+            partial(may_have_forgotten, self._transactions, self.consumer, envelope, unless_new),
             until=envelope.waits_until)
 
     async def _check_database(self) -> InboxFacts:
         inbox = await super()._check_database()
-        self.outbox.has_leases = inbox.has_leases
-        self._letters.has_keys = inbox.has_keys
         self._letters.awaits_standby = inbox.is_portable and inbox.may_await_standby
-        if self.needs_keys:
-            self._letters.require_keys()
         return inbox
 
     def _begin_loops(self, inbox: InboxFacts) -> None:
@@ -169,7 +164,7 @@ class Lifecycle(Service):
         if any(place == address and other != function for place, other in list(_running.values())):
             self.log.announce(Event.SHARED_CONSUMER)
         self._begin_loop(self._retry_loop, partial(self._retry_loop.run, POLL_SECONDS))
-        self._begin_dispatcher(inbox, POLL_SECONDS)
+        self._begin_dispatcher(POLL_SECONDS)
         self._begin_maintenance()
 
     async def _run_in_slot(self, step: Step) -> None:

@@ -29,7 +29,7 @@ class RelayLifecycle(Service):
         return is_drained
 
     def _begin_loops(self, inbox: InboxFacts) -> None:
-        self._begin_dispatcher(inbox, POLL_SECONDS)
+        self._begin_dispatcher(POLL_SECONDS)
         self._begin_maintenance()
 
     def _longest_work(self) -> tuple[float, str]:

@@ -7,27 +7,28 @@ from ..messages.envelope import Envelope
 from ..messages.errors import classify
 from ..messages.types import key_of
 
-PRIVILEGES = """
-    SELECT has_function_privilege(to_regproc(prefix || 'idem_status'), 'EXECUTE'),
-           has_function_privilege(to_regproc(prefix || 'idem_get_retention'), 'EXECUTE')
-    FROM concat(quote_ident(%s::text) || '.') prefix"""
-# For an inbox older than 1.6.
-ASSUMED = "coalesce(nullif(current_setting('idem_inbox.retention', true), '')::interval, '14 days')"
 
-
-async def may_have_forgotten(transactions: Transactions, consumer: Consumer,
-                             envelope: Envelope) -> bool:
-    [[has_status, has_retention]] = await transactions.statement(PRIVILEGES, consumer.schema)
-    if has_status and await _has_record(transactions, consumer, envelope):
+async def may_have_forgotten(transactions: Transactions, consumer: Consumer, envelope: Envelope,
+                             unless_new: bool) -> bool:
+    if await _has_record(transactions, consumer, envelope):
         return False
-    timestamp = envelope.view().properties.timestamp
-    if timestamp is None:
-        return True
+    if timestamp := envelope.view().properties.timestamp:
+        [[seconds]] = await transactions.statement(
+            f"SELECT date_part('epoch', {consumer.sql.prefix}idem_get_retention(%s::text))",
+            consumer.name)
+        if (datetime.now(UTC) - timestamp).total_seconds() <= float(seconds):
+            return False
+    return not (unless_new and await _is_new(transactions, consumer))
 
-    retention = f"{consumer.sql.prefix}idem_get_retention(name)" if has_retention else ASSUMED
-    [[seconds]] = await transactions.statement(
-        f"SELECT date_part('epoch', {retention}) FROM concat(%s::text) name", consumer.name)
-    return (datetime.now(UTC) - timestamp).total_seconds() > float(seconds)
+
+async def _is_new(transactions: Transactions, consumer: Consumer) -> bool:
+    inbox = consumer.sql.prefix
+    [[may_read]] = await transactions.statement(
+        "SELECT has_column_privilege(%s::text, 'created_at', 'SELECT')", f"{inbox}idem_consumer")
+    return may_read and not await transactions.statement(
+        f"SELECT 1 FROM {inbox}idem_consumer WHERE name = %s::text"
+        f" AND created_at <= now() - {inbox}idem_get_retention(%s::text)",
+        consumer.name, consumer.name)
 
 
 async def _has_record(transactions: Transactions, consumer: Consumer, envelope: Envelope) -> bool:

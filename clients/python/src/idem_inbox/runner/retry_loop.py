@@ -4,11 +4,13 @@ import time
 from collections.abc import Callable
 from functools import partial
 
-from ..database.parking import SUBSTITUTE, can_be_retried
-from ..messages.envelope import Envelope, to_message
+from ..database.parking import SUBSTITUTE
+from ..database.transactions import Transactions
+from ..messages import tracing
+from ..messages.envelope import Envelope
 from ..messages.errors import UNAVAILABLE, DatabaseUnavailable, RunnerStopped, sqlstate
 from ..messages.events import CauseLog, Event
-from ..messages.types import Message, Result, bytes_of
+from ..messages.types import Result
 from ..order.catch_up import CatchUp
 from ..order.lanes import UNKEYED
 from ..order.pacing import Pacing
@@ -24,15 +26,14 @@ from .tries import Tries
 HEAD_START_SECONDS = 3
 # A take may end this much too late for its letters. It comes out of run_due()'s last seconds.
 TAKE_SECONDS = 1
-# After so many tries in a row that never ended, the inbox parks a letter as it is taken again.
-MOST_UNREPORTED_TRIES = 4
 
 
 class RetryLoop:
-    def __init__(self, runtime: Runtime, slots: Slots, letters: LetterStore, tries: Tries,
-                 catch_up: CatchUp, pacing: Pacing, substitutes: Substitutes,
-                 activities: Activities, deadlines: Deadlines, longest_try: Callable[[], float],
-                 log: CauseLog) -> None:
+    def __init__(self, runtime: Runtime, transactions: Transactions, slots: Slots,
+                 letters: LetterStore, tries: Tries, catch_up: CatchUp, pacing: Pacing,
+                 substitutes: Substitutes, activities: Activities, deadlines: Deadlines,
+                 longest_try: Callable[[], float], log: CauseLog) -> None:
+        self._transactions = transactions
         self._slots = slots
         self._letters = letters
         self._tries = tries
@@ -96,7 +97,9 @@ class RetryLoop:
         self._catch_up.begin_take()
         with self._log.catching(Event.WAITING_FOR_DATABASE):
             try:
-                letters = await self._letters.take(count, most_unreported)
+                with self._transactions.outages.polling(self), tracing.unsampled():
+                    letters = await self._letters.take(count, self._transactions.lease,
+                                                       most_unreported)
             except Exception as error:
                 if sqlstate(error) in UNAVAILABLE:  # claims may still work
                     self._catch_up.give_up(UNKEYED)
@@ -115,13 +118,12 @@ class RetryLoop:
         try:
             with self._log.catching(Event.RETRYING_FAILED):
                 if time.monotonic() > last_begin:  # the take was slow
-                    await self._letters.give_back(letter.message_id)
+                    await self._give_back(letter)
                     return
-                if not letter.was_reported:
-                    self._log_suspect(letter)
-                message = to_message(letter.message_id, letter.body, letter.headers, letter.payload)
-                retry = self._retry(letter, message, last_begin)
-                succeeded = (await self._tries.observed("retry", message, retry)).verdict == "ack"
+                envelope = self._letters.begin_try(letter, last_begin)
+                result = await self._tries.observed("retry", envelope.message,
+                                                    self._retry(letter, envelope))
+                succeeded = result.verdict == "ack"
         finally:
             if end_try:
                 end_try(succeeded)
@@ -134,24 +136,20 @@ class RetryLoop:
             if succeeded or not letter.was_reported or not self._deadlines.is_polling:
                 self.wake()
 
-    def _log_suspect(self, letter: Letter) -> None:
-        """Before the try and without counting, because the process may not survive it."""
-        self._log.announce(Event.SUSPECTED_OF_CRASH, Message(letter.message_id))
-        if letter.is_last or letter.failures >= MOST_UNREPORTED_TRIES:
-            self._log.announce(Event.MAY_BE_PARKED, Message(letter.message_id))
+    async def _give_back(self, letter: Letter) -> None:
+        """Makes it due again. The take has used up a try's number, but is no crash."""
+        with self._transactions.outages.polling(self):
+            await self._letters.postpone(letter.message_id, 0)
 
-    async def _retry(self, letter: Letter, message: Message, last_begin: float) -> Result:
-        if not can_be_retried(letter.message_id, letter.body, letter.payload):
-            if moved := await self._substitutes.move_to_real_id(letter, last_begin):
+    async def _retry(self, letter: Letter, envelope: Envelope) -> Result:
+        if not letter.can_be_retried:
+            if moved := await self._substitutes.move_to_real_id(letter, envelope.waits_until):
                 return moved
-            [result] = await self._letters.parking.park_again(message, letter.reason)
-            self._log.report(Event.PARKED_AGAIN, result.error, message)
+            [result] = await self._letters.parking.park_again(envelope.message, letter.reason)
+            self._log.report(Event.PARKED_AGAIN, result.error, envelope.message)
             return result
         try:
-            return await self._tries.run(Envelope(
-                message, bytes_of(message.body) or b"", letter.headers, letter.failures + 1,
-                is_letter=True, is_last=letter.is_last, key=letter.key or None,
-                waits_until=last_begin))
+            return await self._tries.run(envelope)
         except (RunnerStopped, DatabaseUnavailable):  # the next runner need not wait for the lease
-            await self._letters.give_back(letter.message_id)
+            await self._give_back(letter)
             raise

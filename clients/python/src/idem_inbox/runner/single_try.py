@@ -3,8 +3,9 @@ from dataclasses import dataclass
 from functools import partial
 
 from ..database.conflicts import repeat_conflicts
-from ..database.consumer import INBOXES, Consumer, choose_schema
+from ..database.consumer import Consumer
 from ..database.driver import Driver, Loan
+from ..database.installation import INBOXES, choose_inbox
 from ..database.scope import query_in_claim_scope
 from ..database.time_limits import Job
 from ..messages import tracing
@@ -58,7 +59,7 @@ class SingleTry:
         consumer, query = self._consumer, partial(self._driver.query, loan.tx)
         # A runner's time limits are left out: they would outlast a savepoint in Django's TestCase.
         await self._driver.begin(loan, "SELECT ''")
-        consumer.use_schema(choose_schema(await query(INBOXES), consumer.schema))
+        consumer.use_schema(choose_inbox(await query(INBOXES, []), consumer.schema).schema)
         sql, message = consumer.bytes_sql if as_bytes else consumer.sql, self._envelope.open()
         [[outcome]] = await query(sql.claim, key_of(message), consumer.name, sql.content(message),
                                   None)
@@ -66,7 +67,7 @@ class SingleTry:
         if outcome == "claimed":
             self._has_claimed = True
             await self._handler.call(Job(), loan.tx, message, sent)
-            [[has_claim]] = await query_in_claim_scope(query, consumer.name, None, sql.finish)
+            [[has_claim, _]] = await query_in_claim_scope(query, consumer.name, None, sql.finish)
             if not has_claim:
                 raise TransactionEnded(ENDED)
         return TryResult(outcome, [to_outgoing(*each) for each in sent])

@@ -6,8 +6,6 @@ from collections.abc import Callable
 from ..messages.errors import RunnerStopped
 from ..runtime.interface import Signal
 
-CHECK_SECONDS = 0.5
-
 
 class Slots:
     """Letters get all idle slots, but at most half while deliveries wait.
@@ -30,8 +28,8 @@ class Slots:
         self._freed = signal()
         self._is_closed = False
 
-    async def acquire(self, check: Callable[[], None] | None = None) -> None:
-        """For a delivery. They are served in order. check may raise, to end the waiting."""
+    async def acquire(self) -> None:
+        """For a delivery. They are served in order."""
         with self._lock:
             if self._is_closed:
                 raise RunnerStopped
@@ -40,7 +38,7 @@ class Slots:
                 return
             self._waiting.append(turn := self._signal())
         try:
-            await (self._wait_checking(turn, check) if check else turn.wait(None))
+            await turn.wait(None)
         except BaseException:
             with self._lock:
                 if turn in self._waiting:
@@ -85,14 +83,6 @@ class Slots:
             self._freed.set()
             while self._waiting:
                 self._waiting.popleft().set()
-
-    async def _wait_checking(self, turn: Signal, check: Callable[[], None]) -> None:
-        while True:
-            await turn.wait(CHECK_SECONDS)
-            check()
-            with self._lock:
-                if turn not in self._waiting:
-                    return
 
     def _hand_on(self, was_for_letter: bool) -> None:
         self._for_letters -= was_for_letter

@@ -26,7 +26,7 @@ class Substitutes:
         if letter.body is None or not isinstance(own_id, str):
             return None
         envelope = self._finders.envelope_of(
-            to_message(own_id or None, letter.body, letter.headers, None))
+            to_message(own_id or None, letter.body, letter.headers))
         if not envelope.has_id():
             return None
         envelope.waits_until = waits_until

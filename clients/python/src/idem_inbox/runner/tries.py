@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Literal
 
+from ..database.confirmation import transaction_id
 from ..database.consumer import Consumer
 from ..database.driver import Loan
 from ..database.parking import new_substitute_id
@@ -13,16 +14,15 @@ from ..database.time_limits import Job
 from ..database.transactions import Transactions
 from ..messages import tracing
 from ..messages.envelope import Envelope
-from ..messages.errors import ENDED, RunnerStopped, TransactionEnded, classify, follows_end
+from ..messages.errors import ENDED, RunnerStopped, TransactionEnded, classify
 from ..messages.events import CauseLog, Event
 from ..messages.types import ACKS, Call, Message, Result, key_of
 from ..order.lanes import InTurn, PublishingOrder
 from ..outbox.handler_outbox import HandlerOutbox
 from ..runtime.interface import Runtime
 from .handler import Handler
-from .letter_store import LetterStore
+from .letter_store import BUSY_SECONDS, LetterStore
 
-BUSY_SECONDS = 1
 EXPECTED = {*ACKS, "mismatch", "out_of_order"}  # outcomes of any claim
 
 Observe = Callable[[Call], AbstractContextManager[object]]
@@ -94,7 +94,7 @@ class Tries:
             partial(self._commit, envelope, self._consumer.sql), until=envelope.waits_until)
         if error or done.outcome == "mismatch":
             return await self.fail(envelope, error)
-        if done.outcome == "busy":  # a letter that is held, or that another process is trying
+        if done.outcome == "busy":
             await self._letters.postpone(key_of(envelope.message), BUSY_SECONDS)
             return Result("retry", "busy")
         if done.job.has_sent_keyed:
@@ -152,21 +152,16 @@ class Tries:
         if done.outcome == "duplicate":
             await self._letters.await_standby(loan.tx)
         if done.outcome != "claimed":
+            transaction_id.set("")
             return
-        was_marked = loan.is_marked()
         done.job.check()
-        try:
-            done.value = await self._handler.call(done.job, loan.tx, message)
-        except Exception as error:
-            if follows_end(error):  # a retry would repeat what it wrote outside the transaction
-                raise TransactionEnded(ENDED) from error
-            raise
+        done.value = await self._handler.call(done.job, loan.tx, message)
         done.job.check()
-        if not (was_marked and loan.is_marked()):
-            # This also fails after a swallowed error, where COMMIT would roll back silently.
-            [[has_claim]] = await self._transactions.query_as_consumer(loan.tx, sql.finish)
-            if not has_claim:
-                raise TransactionEnded(ENDED)
+        # This also fails after a swallowed error, where COMMIT would roll back silently.
+        [[has_claim, found]] = await self._transactions.query_as_consumer(loan.tx, sql.finish)
+        if not has_claim:
+            raise TransactionEnded(ENDED)
+        transaction_id.set(found)
 
     async def fail(self, envelope: Envelope, error: Exception | None,
                    is_patient: bool = True) -> Result:

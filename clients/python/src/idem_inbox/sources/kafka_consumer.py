@@ -64,7 +64,6 @@ class GroupMember:
 
     async def run(self) -> None:
         calls, polling = Calls(self._runner), None
-        AnyRunner.require_keys(self._runner)
         AnyRunner.report_source_waiting(self._runner, self._status.name)
         try:
             await calls.start()
@@ -177,12 +176,13 @@ class GroupMember:
         except RunnerStopped as stopped:  # during a lookup
             self._failure = self._failure or stopped
 
-    def _may_have_forgotten(self, record: Any) -> Future[bool]:
+    def _may_have_forgotten(self, record: Any, unless_new: bool) -> Future[bool]:
         async def look_up() -> bool:
             async with self._looking_up:  # a new group asks about all its partitions at once
                 if isinstance(runner, ThreadRunner):
-                    return await asyncio.to_thread(ThreadRunner.may_have_forgotten, runner, message)
-                return await TaskRunner.may_have_forgotten(runner, message)
+                    return await asyncio.to_thread(ThreadRunner.may_have_forgotten, runner, message,
+                                                   unless_new=unless_new)
+                return await TaskRunner.may_have_forgotten(runner, message, unless_new=unless_new)
 
         runner: Any = self._runner
         message = to_message(record, redelivered=False)

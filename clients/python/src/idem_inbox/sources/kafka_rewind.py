@@ -22,7 +22,7 @@ class RewindGuard:
     consumer ends in the same way, for as long as that offset is invalid.
     """
 
-    def __init__(self, may_have_forgotten: Callable[[Any], Future[bool]],
+    def __init__(self, may_have_forgotten: Callable[[Any, bool], Future[bool]],
                  refuse_old_records: bool) -> None:
         self._may_have_forgotten, self._refuse_old_records = may_have_forgotten, refuse_old_records
         self._position = -1  # the offset that should come next; negative if the group has none
@@ -44,7 +44,7 @@ class RewindGuard:
             self._position, self._oldest_cleared = offset, math.inf
         if self._position < 0 or (
                 offset < self._rewound_from and record.timestamp()[1] < self._oldest_cleared):
-            self._lookup = self._lookup or self._may_have_forgotten(record)
+            self._lookup = self._lookup or self._may_have_forgotten(record, self._position < 0)
             if not self._lookup.done():
                 return False
             if self._lookup.result():
@@ -58,11 +58,13 @@ class RewindGuard:
                    " than the inbox's retention")
         if self._position >= 0:
             problem += (f" and could take effect twice, because the group had reached offset"
-                        f" {self._rewound_from}")
+                        f" {self._rewound_from}. {REMEDY}")
         else:
             problem += (", and the group has no offset there. If its offsets have expired, records"
                         " can take effect twice")
             if not self._refuse_old_records:
-                log.warning("%s. The option refuse_old_records prevents that", problem)
+                log.warning("%s", problem)
                 return
-        raise KafkaException(KafkaError(KafkaError._AUTO_OFFSET_RESET, f"{problem}. {REMEDY}"))
+            problem += (f". {REMEDY}. If the consumer has never processed these records, turn the"
+                        " option refuse_old_records off")
+        raise KafkaException(KafkaError(KafkaError._AUTO_OFFSET_RESET, problem))

@@ -1,4 +1,4 @@
-"""What programs for version 1.4 may rely on, although the runner works differently inside."""
+"""What a runner keeps intact: a connection's settings, and the form of what it stores."""
 import dataclasses
 
 import psycopg

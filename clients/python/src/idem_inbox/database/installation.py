@@ -1,0 +1,80 @@
+"""Finds the inbox, and checks its version and the role's grants. Nothing else asks about either."""
+from typing import NamedTuple
+
+from ..messages.errors import UsageError
+from .interface import Rows
+
+OLDEST = "1.16"
+
+# The functions that a role needs. One that only consumes needs nothing of the outbox.
+TO_CONSUME = [f"idem_{name}" for name in (
+    "claim", "claim_retry", "claim_in_order", "set_key", "finish", "receive", "retry_take",
+    "postpone", "fail", "dead", "status", "has_due")]
+TO_SEND = [*TO_CONSUME, *(f"idem_{name}" for name in (
+    "send", "sent", "unsent_ready", "unsent_lease", "unsent_renew", "unsent_release",
+    "unsent_report", "unsent_fail", "unsent_age", "begin", "complete", "extend", "takeover",
+    "abandon"))]
+
+# Takes the needed functions. It calls none of the inbox's, so it works on any release and for any
+# role. In the extension, idem_version() would name the library rather than the SQL objects.
+INBOXES = """
+    SELECT n.nspname::text, pg_function_is_visible(p.oid), e.oid IS NULL,
+           coalesce(e.extversion, substring(pg_get_functiondef(p.oid) FROM '''([0-9]+[.][0-9]+)')),
+           (SELECT string_agg(DISTINCT f.proname || '()', ', ') FROM pg_proc f
+            WHERE f.pronamespace = n.oid AND f.proname = ANY (%s::text[]::name[])
+              AND NOT has_function_privilege(f.oid, 'EXECUTE'))
+    FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace
+    LEFT JOIN pg_extension e ON e.extname = 'idem_inbox' AND e.extnamespace = n.oid
+    WHERE p.proname = 'idem_version' AND p.pronargs = 0 AND n.nspname !~ '^pg_temp_'"""
+
+
+class Installation(NamedTuple):
+    """A row of INBOXES."""
+
+    schema: str
+    is_visible: bool
+    is_portable: bool
+    version: str | None
+    forbidden: str | None
+
+    def is_too_old(self) -> bool:
+        return _numbers(self.version or "0") < _numbers(OLDEST)
+
+    def require_version(self) -> None:
+        if self.is_too_old():
+            remedy = "install()" if self.is_portable else "ALTER EXTENSION idem_inbox UPDATE"
+            raise UsageError(f"the inbox is of version {self.version}, but this package needs"
+                             f" {OLDEST} or later. Run {remedy}.")
+
+    def require_grants(self) -> None:
+        """Raises no UsageError, because a deployment may grant them a moment later."""
+        if self.forbidden:
+            raise PermissionError(f"permission denied for {self.forbidden}."
+                                  " Call idem_grant(role, 'consumer').")
+
+
+def _numbers(version: str) -> list[int]:
+    return [int(part) for part in version.split(".")]
+
+
+def named_inbox(rows: Rows, schema: str | None) -> Installation | None:
+    """Returns the one in that schema or, without a schema, on the search path."""
+    for inbox in map(Installation._make, rows):
+        if inbox.is_visible if schema is None else inbox.schema == schema:
+            return inbox
+    return None
+
+
+def choose_inbox(rows: Rows, schema: str | None) -> Installation:
+    """Also accepts the only inbox, unless a schema is given. Refuses one that is too old."""
+    inbox = named_inbox(rows, schema)
+    if inbox is None:
+        if schema is not None or not rows:
+            where = "the database" if schema is None else f"schema {schema!a}"
+            raise UsageError(f"{where} has no inbox; run CREATE EXTENSION idem_inbox or install()")
+        if len(rows) > 1:
+            raise UsageError(f"there are inboxes in the schemas {sorted(row[0] for row in rows)!a},"
+                             " and none is on the search path; pass schema=...")
+        inbox = Installation._make(rows[0])
+    inbox.require_version()
+    return inbox
