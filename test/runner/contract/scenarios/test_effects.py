@@ -307,26 +307,6 @@ def test_an_effect_begins_only_once_a_failover_would_remember_it(world):
     expect(mailer.called(), ["a"])
 
 
-@scenario(any_edition=True)
-def test_act_in_a_handler_points_to_effects(world):
-    errors = []
-
-    def handler(attempt):
-        try:
-            attempt.act("orders", attempt.id)
-        except StepFailed as failure:
-            errors.append(failure.error)
-        attempt.act("orders", f"mail for {attempt.id}")
-
-    world.sql('ALTER ROLE app SET search_path = public, "In box"')
-    runner = world.start(handler, time_limit=600)
-    for name in ("a", "b"):
-        runner.handle(name).wait()
-    expect([names_option(error, "effects") for error in errors], [True, True])
-    expect([names_option(text, "effects") for text in runner.warnings()], [True])
-    expect(world.effects(), ["a", "b"])
-
-
 @scenario(any_edition=True, any_runtime=True)
 def test_a_duplicate_during_an_effect_is_no_failure(world):
     gate = Gate()

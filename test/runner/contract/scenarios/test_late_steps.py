@@ -1,23 +1,9 @@
-"""A step of a handler writes after its try has ended. That never costs another message."""
+"""A step of a handler writes after its try has ended. That write never commits."""
 import threading
 from contextlib import suppress
 
 import pytest
 from harness import SHORT_LIMIT, Gate, Raise, StepFailed, eventually, expect, scenario, wait_until
-
-THREADS = ("Nothing tells which threads a try has started, and closing the connection after each"
-           " failure would cost a reconnect for each message of an outage.")
-SUCCESS = ("The handler gets psycopg's own connection, and closing it after a success would cost a"
-           " reconnect for each task that only sends a notification.")
-# Where the late write may commit, and why. docs/reference/limits.md describes these cases.
-KNOWN_LIMITS = {
-    ("python", "fails"): THREADS,
-    ("psycopg-pool", "fails"): THREADS,
-    ("python", "succeeds"): SUCCESS,
-    ("psycopg-pool", "succeeds"): SUCCESS,
-    ("asyncio", "succeeds"): SUCCESS,
-    ("asyncio-pool", "succeeds"): SUCCESS,
-}
 
 
 class LateStep:
@@ -38,9 +24,9 @@ class LateStep:
         wait_until(self._ended.is_set)
 
 
-@scenario(quick=True, adapters=True, any_edition=True)
+@scenario(quick=True, adapters=True, any_edition=True, since="2.0")
 @pytest.mark.parametrize("ending", ["fails", "times out", "succeeds"])
-def test_a_late_write_costs_no_other_message(world, ending):
+def test_a_late_write_is_refused_and_costs_no_other_message(world, ending):
     def leaving(step):
         def handler(attempt):
             if not step.has_started:
@@ -64,7 +50,5 @@ def test_a_late_write_costs_no_other_message(world, ending):
             while_idle.write()
     hanging.open()
     eventually(world.letters, {})
-    expect([name for name in world.effects() if name != "late"], list(handlers))
+    expect(world.effects(), list(handlers))
     expect(world.column("SELECT message_id::text FROM idem_inbox"), list(handlers))
-    if (world.runner_name, ending) not in KNOWN_LIMITS:
-        expect(world.history("late"), [])

@@ -5,6 +5,7 @@ import json
 import logging
 import threading
 from base64 import b64decode, b64encode
+from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import asdict
 from datetime import UTC, datetime
@@ -14,6 +15,7 @@ import idem_inbox
 from idem_inbox import InvalidMessage, Message, RetryLater, RunnerStopped, UnstorableMessage
 
 POOL_SIZE = 30
+SCHEMA = "In box"  # which an own loop does not find by itself
 # As the manual advises: psycopg's pools connect in the background, out of the runner's reach.
 POOLED = {"connect_timeout": 5}
 OUTCOMES = {RunnerStopped: "stopped", UnstorableMessage: "unstorable",
@@ -55,15 +57,14 @@ def announce(event, mailbox, fields):
 def describe(message):
     fields = {"id": message.id, "headers": dict(message.headers or {}),
               "body": None if message.body is None else b64encode(message.body).decode()}
-    if properties := getattr(message, "properties", None):
-        fields["properties"] = vars(properties) | {
-            "timestamp": properties.timestamp and round(properties.timestamp.timestamp() * 1000),
-            "key": None if properties.key is None else b64encode(properties.key).decode()}
+    properties = message.properties
+    fields["properties"] = vars(properties) | {
+        "timestamp": properties.timestamp and round(properties.timestamp.timestamp() * 1000),
+        "key": None if properties.key is None else b64encode(properties.key).decode()}
     if isinstance(message, Message):
-        return fields | {"try_number": message.try_number,
-                         "message_key": getattr(message, "key", None)}
+        return fields | {"try_number": message.try_number, "message_key": message.key}
     return fields | {"destination": message.destination,
-                     "idempotency_key": getattr(message, "idempotency_key", None)}
+                     "idempotency_key": message.idempotency_key}
 
 
 def describe_try(result):
@@ -142,6 +143,21 @@ def message_of(request):
         options["key"] = b64decode(key["base64"]) if isinstance(key, dict) else key
     return Message(request["id"], body_of(request), headers=request["headers"],
                    redelivered=request["redelivered"], **options)
+
+
+def value_of(step):
+    return RuntimeError(step["error"]) if "error" in step else step.get("value")
+
+
+def spoil_commit(session):
+    """Has a listener of this session's connection ignore an error just before the COMMIT."""
+    from sqlalchemy import event
+
+    def ignore_error(connection):
+        with suppress(Exception):
+            connection.connection.cursor().execute("SELECT 1 / 0")
+
+    event.listen(session.connection(), "commit", ignore_error)
 
 
 def error_of(step, last_error):

@@ -4,6 +4,7 @@ import json
 import os
 import sys
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 
 import protocol
 from psycopg import AsyncConnection
@@ -45,6 +46,10 @@ async def nothing(*_):
     pass
 
 
+async def fail(_message):
+    raise RuntimeError("planned failure")
+
+
 async def next_step(steps):
     """Ignores cancellation, as the worst of handlers does."""
     while True:
@@ -70,7 +75,7 @@ class Driver:
             if step["do"] == "raise":
                 raise protocol.error_of(step, last_error)
             last_error = await self.answer(step, tx, message)
-        return step.get("value")
+        return protocol.value_of(step)
 
     async def answer(self, request, tx=None, message=None):
         protocol.enter_context(request)
@@ -107,8 +112,18 @@ class Driver:
             case "transaction":
                 async with transaction(sys.argv[1], self.database) as own:
                     await self.obey("transaction", {"call": request["call"]}, own)
+            case "process":
+                async with self.own_loop() as self.sender:
+                    result = await self.sender.process(protocol.message_of(request), self.handler)
+                    return result.verdict
+            case "sweep":
+                async with self.own_loop(publish=partial(self.on_outgoing, "publish")) as inbox:
+                    return await inbox.sweep(0)
+            case "spoil_commit":
+                await tx.run_sync(protocol.spoil_commit)
             case "sql":
-                await tx.execute(self.statement(request["statement"]))
+                async with asyncio.timeout(request.get("timeout")):
+                    await tx.execute(self.statement(request["statement"]))
             case "branch":
                 branch = self.obey("branch", {}, tx, message)
                 self.tasks[request["call"]] = asyncio.create_task(branch)
@@ -116,11 +131,12 @@ class Driver:
                 return await self.module.send_async(tx, request["sender"], schema=self.schema,
                                                     **protocol.outgoing_of(request))
             case "send":
-                return await self.runner.send(tx, message, **protocol.outgoing_of(request))
+                return await self.sender.send(tx, message, **protocol.outgoing_of(request))
             case "act":
                 async with await AsyncConnection.connect() as other:
                     inbox = self.module.AsyncInbox(other, request["consumer"], schema=self.schema)
-                    await inbox.act(Message(request["id"]), nothing)
+                    await inbox.act(Message(request["id"]),
+                                    fail if request.get("fails") else nothing)
             case _:
                 return protocol.use_member(self.runner, request)
 
@@ -133,6 +149,16 @@ class Driver:
             self.runner = self.module.AsyncRelay(self.database, name, **options)
         else:
             self.runner = self.module.AsyncRunner(self.database, name, self.handler, **options)
+        self.consumer, self.sender = name, self.runner
+
+    @asynccontextmanager
+    async def own_loop(self, **options):
+        options |= {"schema": self.schema or protocol.SCHEMA, "pause": 0}
+        if self.database:
+            yield self.module.AsyncInbox(self.database, self.consumer, **options)
+        else:
+            async with await AsyncConnection.connect(autocommit=True) as connection:
+                yield self.module.AsyncInbox(connection, self.consumer, **options)
 
 
 async def main():

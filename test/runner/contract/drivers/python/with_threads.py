@@ -5,6 +5,7 @@ import queue
 import sys
 import threading
 from contextlib import contextmanager
+from functools import partial
 
 import protocol
 
@@ -66,6 +67,10 @@ def connect():
     return psycopg.connect(autocommit=True)
 
 
+def fail(_message):
+    raise RuntimeError("planned failure")
+
+
 class Driver:
     def handler(self, tx, message):
         self.obey("try", protocol.describe(message), tx, message)
@@ -80,7 +85,7 @@ class Driver:
             if step["do"] == "raise":
                 raise protocol.error_of(step, last_error)
             last_error = self.answer(step, tx, message)
-        return step.get("value")
+        return protocol.value_of(step)
 
     def answer(self, request, tx=None, message=None):
         protocol.enter_context(request)
@@ -112,6 +117,14 @@ class Driver:
             case "transaction":
                 with transaction(sys.argv[1], self.database) as own:
                     self.obey("transaction", {"call": request["call"]}, own)
+            case "process":
+                with self.own_loop() as self.sender:
+                    return self.sender.process(protocol.message_of(request), self.handler).verdict
+            case "sweep":
+                with self.own_loop(publish=partial(self.on_outgoing, "publish")) as inbox:
+                    return inbox.sweep(0)
+            case "spoil_commit":
+                protocol.spoil_commit(tx)
             case "sql":
                 self.execute(tx, request["statement"])
             case "branch":
@@ -120,11 +133,11 @@ class Driver:
                 return self.module.send(tx, request["sender"], schema=self.schema,
                                         **protocol.outgoing_of(request))
             case "send":
-                return self.runner.send(tx, message, **protocol.outgoing_of(request))
+                return self.sender.send(tx, message, **protocol.outgoing_of(request))
             case "act":
                 with connect() as connection:
                     inbox = self.module.Inbox(connection, request["consumer"], schema=self.schema)
-                    inbox.act(Message(request["id"]), lambda _: None)
+                    inbox.act(Message(request["id"]), fail if request.get("fails") else id)
             case "fork":
                 return self.call_in_child(request["method"])
             case _:
@@ -139,6 +152,16 @@ class Driver:
             self.runner = self.module.Relay(self.database, name, **options)
         else:
             self.runner = self.module.Runner(self.database, name, self.handler, **options)
+        self.consumer, self.sender = name, self.runner
+
+    @contextmanager
+    def own_loop(self, **options):
+        options |= {"schema": self.schema or protocol.SCHEMA, "pause": 0}
+        if self.database:
+            yield self.module.Inbox(self.database, self.consumer, **options)
+        else:
+            with connect() as connection:
+                yield self.module.Inbox(connection, self.consumer, **options)
 
     def call_in_child(self, method):
         if child := os.fork():

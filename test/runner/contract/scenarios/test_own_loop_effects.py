@@ -1,0 +1,73 @@
+"""An own loop neither publishes an effect's message, nor lets a handler skip a side effect."""
+import json
+
+from harness import Mailer, StepFailed, eventually, expect, names_option, require, scenario
+from harness.callbacks import Callback
+from harness.world import World
+
+RUNNERS = ["python", "asyncio"]
+NOT_DONE = "has neither performed its side effect nor found it done"
+
+
+def put_inbox_on_path(world: World) -> None:
+    """Unlike a runner, an own loop does not look in other schemas."""
+    world.sql('ALTER ROLE app SET search_path = public, "In box"')
+
+
+@scenario(only=RUNNERS, since="2.0", quick=True)
+def test_a_sweep_leaves_an_effect_to_a_runner(world: World) -> None:
+    mark = json.dumps({"$idem_send": {"idempotency_key": "its key"}})
+    world.sql(f"""SELECT idem_claim('a', 'orders'); SELECT idem_send('out', 'before');
+                  SELECT idem_send('email', 'receipt', '{mark}'); SELECT idem_send('out', 'behind');
+                  SELECT idem_finish()""")
+    loop = world.create(publish=True, schema="In box")
+    expect([loop.call("sweep").wait() for _ in range(2)], [1, 0])
+    expect([outgoing.text for outgoing in loop.published], ["before"])
+    expect(world.unsent("error"), {"receipt": None, "behind": None})
+
+    world.age("2 hours")
+    mailer = Mailer()
+    runner = world.start(mailer=mailer, publish=True)
+    eventually(lambda: world.unsent("error"), {})
+    expect([mail.idempotency_key for mail in mailer.calls], ["its key"])
+    expect([outgoing.text for outgoing in runner.published], ["behind"])
+
+
+@scenario(only=RUNNERS, since="2.0", quick=True, any_edition=True)
+def test_a_handler_fails_until_its_act_is_done(world: World) -> None:
+    def handler(attempt: Callback) -> None:
+        attempt.act("orders", "email", fails=attempt.try_number == 1)
+
+    put_inbox_on_path(world)
+    runner = world.start(handler, time_limit=600)
+    runner.handle("a").wait()
+    expect(world.letters(), {"a": "retrying"})
+
+    # The retry finds the first attempt unfinished.
+    world.operate("SELECT idem_replay('orders')")
+    eventually(lambda: (len(runner.tries), world.letters("failures")["a"]), (2, 2))
+    eventually(lambda: NOT_DONE in world.letters("error")["a"], True)
+    expect(world.effects(), [])
+
+    world.sql("SELECT idem_complete('email', 'orders', attempt => 1)")
+    world.age("2 hours")
+    eventually(world.effects, ["a"])
+
+
+@scenario(only=RUNNERS, since="2.0", any_edition=True)
+def test_act_in_a_handler_is_refused_only_for_the_handlers_own_id(world: World) -> None:
+    errors = []
+
+    def handler(attempt: Callback) -> None:
+        try:
+            attempt.act("orders", attempt.id)
+        except StepFailed as failure:
+            errors.append(failure.error)
+        attempt.act("orders", "email")
+
+    put_inbox_on_path(world)
+    runner = world.start(handler, time_limit=600)
+    for name in ("performs", "finds it done"):
+        runner.handle(name).wait()
+    require([names_option(error, "effects") for error in errors] == [True, True], f"{errors}")
+    expect((world.effects(), runner.warnings()), (["finds it done", "performs"], []))
