@@ -95,7 +95,7 @@ idem_inbox_step:
     - cause: {usage: LABEL, description: "what it waits for: age, transaction (also on a standby or in a replication slot), lock or maintenance"}
     - waiting: {usage: GAUGE, description: "1"}
 
-# Reads no completed record. Requires version 1.3 of the SQL objects.
+# Reads no completed record.
 idem_inbox_attention:
   query: |
     SELECT current_database() AS datname, consumer, reason, count(*) AS records,
@@ -114,7 +114,7 @@ idem_inbox_attention:
     - parked: {usage: GAUGE, description: "those that are parked until an operator replays or settles them"}
     - overdue_seconds: {usage: GAUGE, description: "how long the earliest retry has been due; 0: none is"}
 
-# Has rows only during an outage. Requires version 1.5 of the SQL objects.
+# Has rows only during an outage.
 idem_inbox_outage:
   query: |
     SELECT current_database() AS datname, consumer, entry, messages, recent AS recent_messages
@@ -126,7 +126,6 @@ idem_inbox_outage:
     - messages: {usage: GAUGE, description: "failing messages, if ten or more have been failing for five minutes"}
     - recent_messages: {usage: GAUGE, description: "those that were first stored in the last five minutes"}
 
-# Requires version 1.5 of the SQL objects.
 idem_inbox_held:
   query: |
     SELECT current_database() AS datname, consumer, count(*) AS messages,
@@ -139,7 +138,7 @@ idem_inbox_held:
     - messages: {usage: GAUGE, description: "letters that wait behind an earlier one of their key"}
     - oldest_seconds: {usage: GAUGE, description: "age of the oldest of them"}
 
-# Has a row for each sender with unsent messages. Requires version 1.7 of the SQL objects.
+# Has a row for each sender with unsent messages.
 idem_inbox_unsent:
   query: |
     SELECT current_database() AS datname, consumer, unsent AS messages,
@@ -165,7 +164,6 @@ idem_inbox_failing:
     - messages: {usage: GAUGE, description: "messages whose claims were rolled back within an hour, and not committed since"}
     - times_max: {usage: GAUGE, description: "how often for the worst of them"}
 
-# Requires version 1.1 of the SQL objects.
 idem_inbox_health:
   query: |
     SELECT current_database() AS datname, "check" AS check_name,

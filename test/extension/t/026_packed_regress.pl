@@ -8,7 +8,7 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
-use IdemTest qw(bare_claims);
+use IdemTest qw(bare_claims no_worker);
 use IPC::Run;
 use PostgreSQL::Test::Utils;
 use Test::More;
