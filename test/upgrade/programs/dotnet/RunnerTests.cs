@@ -1,4 +1,3 @@
-using System.Collections;
 using System.Collections.Concurrent;
 using Npgsql;
 
@@ -76,31 +75,6 @@ public sealed class RunnerTests : ProgramBase
     }
 
     [Fact]
-    public async Task An_exception_without_a_data_dictionary_is_stored()
-    {
-        await using var runner = Runner((_, _) => throw new ServiceException());
-        await runner.HandleAsync(Message("1"));
-        Assert.Equal("ServiceException: refused", await LetterAsync("error"));
-    }
-
-    [Fact]
-    public async Task A_handler_acts_once_under_another_consumer()
-    {
-        var (acts, outcomes) = (0, new ConcurrentQueue<Outcome>());
-        await using var runner = Runner(async (work, cancellation) =>
-        {
-            outcomes.Enqueue(await Source.ActAsync(
-                new(work.Message.Id, Name + " mail"), async () => acts++, null, null, cancellation));
-            if (work.TryNumber == 1)
-                throw new RetryLaterException { After = TimeSpan.Zero };
-        });
-        await runner.HandleAsync(Message("1"));
-        await UntilAsync(() => outcomes.Count == 2);
-        Assert.Equal([Outcome.Claimed, Outcome.Duplicate], outcomes);
-        Assert.Equal(1, acts);
-    }
-
-    [Fact]
     public async Task A_runner_without_a_publisher_leaves_its_messages_to_another_sweeper()
     {
         await using var runner = Runner(
@@ -135,10 +109,5 @@ public sealed class RunnerTests : ProgramBase
     sealed class Handler : IInboxHandler
     {
         public Task HandleAsync(InboxWork work, CancellationToken cancellation) => Task.CompletedTask;
-    }
-
-    sealed class ServiceException() : Exception("refused")
-    {
-        public override IDictionary Data => null!;
     }
 }

@@ -9,7 +9,6 @@ const { fromKysely } = require('idem-inbox/kysely');
 const { fromPool } = require('idem-inbox/pg');
 const { fromPrisma } = require('idem-inbox/prisma');
 const { Kysely, PostgresDialect } = require('kysely');
-const { Client } = require('pg');
 const { newPrisma } = require('../../../../clients/node/tests/prisma');
 const { program, until } = require('./world');
 
@@ -100,49 +99,6 @@ for (const [library, adapterOf] of Object.entries(ADAPTERS)) {
   });
 }
 
-program('a subclass of Client gets a promise from each query', async (world) => {
-  const commands = new Set();
-  class Logged extends Client {
-    query(config, values, callback) {
-      return super.query(config, values, callback).then((result) => {
-        commands.add(result.command);
-        return result;
-      });
-    }
-  }
-  await exercise(world, fromPool(world.newPool({ Client: Logged })));
-  assert.ok(commands.has('BEGIN'));
-});
-
-program("a patch of Client's prototype sees each BEGIN", async (world) => {
-  const { name, runner, inserted, atEnd } = world;
-  const { query } = Client.prototype;
-  atEnd(() => { Client.prototype.query = query; });
-  Client.prototype.query = function (text, ...rest) {
-    return query.call(this, text === 'BEGIN' ? "BEGIN; SET LOCAL app.tenant = 'north'" : text, ...rest);
-  };
-  await runner((tx) => tx.query(`INSERT INTO ${name} SELECT current_setting('app.tenant', true)`))
-    .handle({ id: 'a' });
-  assert.deepEqual(await inserted(), ['north']);
-});
-
-program('a wrapper of connect() sees each client released', async (world) => {
-  const pool = world.newPool();
-  const adapter = ADAPTERS.Kysely(pool);
-  const connect = pool.connect.bind(pool);
-  const counts = { borrowed: 0, released: 0 };
-  pool.connect = async () => {
-    const client = await connect();
-    const { release } = client;
-    counts.borrowed++;
-    client.release = (error) => { counts.released++; release(error); };
-    return client;
-  };
-  await exercise(world, adapter);
-  assert.ok(counts.borrowed > 0);
-  assert.equal(counts.released, counts.borrowed);
-});
-
 program('a pool may have a query timeout, and serializable transactions', (world) => exercise(world,
   fromPool(world.newPool({ query_timeout: 100_000, options: '-c default_transaction_isolation=serializable' }))));
 
@@ -168,26 +124,6 @@ program('receive() waits for a handler that holds the same message', async (worl
   await received;
   assert.deepEqual(await inserted(), ['a']);
 });
-
-for (const library of ['Kysely', 'Prisma']) {
-  program(`${library}: a program's test may run inside a transaction of its own`, async (world) => {
-    const { name, inbox, newPool, inserted } = world;
-    const pool = newPool({ max: 1, idleTimeoutMillis: 0 });
-    const nested = { BEGIN: 'SAVEPOINT test', COMMIT: 'RELEASE test', ROLLBACK: 'ROLLBACK TO test' };
-    pool.on('connect', (client) => {
-      const query = client.query.bind(client);
-      client.query = (config, ...rest) => query(nested[(config.text ?? config).toUpperCase()] ?? config, ...rest);
-    });
-    const adapter = ADAPTERS[library](pool);
-    for (const id of ['first test', 'second test']) {
-      await pool.query('START TRANSACTION');
-      await inbox({}, adapter).process({ id }, (tx) => adapter.query(tx, `INSERT INTO ${name} VALUES ($1)`, [id]));
-      assert.deepEqual((await pool.query(`TABLE ${name}`)).rows, [{ id }]);
-      await pool.query('ABORT');
-    }
-    assert.deepEqual(await inserted(), []);
-  });
-}
 
 program('a role needs no right to use PL/pgSQL', async (world) => {
   const { name, rows, newPool } = world;

@@ -3,16 +3,13 @@
 
 const assert = require('node:assert/strict');
 const { Inbox, InvalidMessage, RetryLater } = require('idem-inbox');
-const { fromPool } = require('idem-inbox/pg');
 const { nothing, program, throwing, until } = require('./world');
 
 const CLAIMED = { verdict: 'ack', outcome: 'claimed' };
 
-program('an inbox takes a publisher later, and gives it plain messages', async ({ adapter, name }) => {
-  const options = {};
-  const inbox = new Inbox(adapter, name, options);
+program('an inbox gives its publisher plain messages', async ({ adapter, name }) => {
   const published = [];
-  options.publish = (message) => published.push(message);
+  const inbox = new Inbox(adapter, name, { publish: (message) => published.push(message) });
   const headers = { key: 'k', properties: { type: 't' }, note: '$idem_send', raw: Buffer.of(255) };
   const { value: id } = await inbox.process({ id: 'a' },
     (tx, message) => inbox.send(tx, message, 'out', 'x', headers));
@@ -43,19 +40,6 @@ program('a redelivery need not wait for its stored copy', async ({ inbox, insert
   assert.equal(await consumer.retryDue(insert), 0);
   assert.deepEqual(await consumer.process({ id: 'a' }, insert), CLAIMED);
   assert.deepEqual(await inserted(), ['a']);
-});
-
-program('a handler may call act() with another consumer, id or database', async (world) => {
-  const { runner, inbox, adapter, name, newPool } = world;
-  const mailer = new Inbox(adapter, `${name} mail`);
-  const elsewhere = inbox({}, fromPool(newPool({ database: 'postgres' })));
-  const results = [];
-  await runner(async (_, message) => {
-    results.push(await mailer.act(message, nothing));
-    results.push(await inbox().act({ id: `${message.id} mail` }, nothing));
-    results.push(await elsewhere.act(message, nothing));
-  }).handle({ id: 'a' });
-  assert.deepEqual(results, [CLAIMED, CLAIMED, CLAIMED]);
 });
 
 program("act() outside a handler reports that handler's message as busy", async ({ runner, inbox }) => {

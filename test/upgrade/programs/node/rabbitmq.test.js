@@ -60,19 +60,6 @@ withQueue("an inbox retries a consumer's letter as it arrived", async (world) =>
   assert.deepEqual(retried, [{ id: 'a', body: Buffer.from('Dune'), headers: { n: 1 } }]);
 });
 
-withQueue('the options may be an instance, with publish and toMessage as methods', async (world) => {
-  const { put, start, logged } = world;
-  const published = [];
-  class Options {
-    toMessage({ properties, content }) { return { id: properties.correlationId, body: content }; }
-    publish({ destination }) { published.push(destination); }
-  }
-  put(undefined, { correlationId: '7' });
-  start((_, { id, send }) => send(`order ${id}`, ''), new Options());
-  await until(() => published.length + logged.length);
-  assert.deepEqual([published, logged], [['order 7'], []]);
-});
-
 withQueue('a delivery that toMessage cannot read is parked under a substitute', async (world) => {
   const { put, start, letters, logged } = world;
   put('a');

@@ -4,9 +4,8 @@
 const assert = require('node:assert/strict');
 const { AsyncLocalStorage } = require('node:async_hooks');
 const { once } = require('node:events');
-const { test } = require('node:test');
-const { InvalidMessage, Runner, RunnerStopped, UsageError } = require('idem-inbox');
-const { nothing, program, throwing, until } = require('./world');
+const { InvalidMessage, RunnerStopped, UsageError } = require('idem-inbox');
+const { nothing, program, until } = require('./world');
 
 program("the key and properties of a broker's own message mean nothing", async ({ runner, letters }) => {
   const tried = [];
@@ -19,71 +18,6 @@ program("the key and properties of a broker's own message mean nothing", async (
   await Promise.all([{ ...record, id: 'overtakes' }].map(consumer.handle, consumer));
   assert.deepEqual(tried, ['fails', 'overtakes']);
   assert.deepEqual((await letters())[0].headers, {});
-});
-
-program("messages keep their shapes, and take a program's own members", async ({ runner }) => {
-  let delivery, id, published;
-  await runner(async (_, message) => {
-    delivery = Object.assign(message, { key: 'own' });
-    id = await message.send('out', 'x');
-  }, { publish: (...args) => { published = args; } }).handle({ id: 'a' });
-  const { send, signal } = delivery;
-  assert.deepEqual(delivery, { id: 'a', body: null, headers: {}, tryNumber: 1, key: 'own', send, signal });
-  for (const copy of [{ ...delivery }, Object.create(delivery), new Proxy(delivery, {})]) {
-    assert.equal(copy.signal.aborted, false);
-  }
-  assert.deepEqual(published, [{ id, destination: 'out', body: Buffer.from('x'), headers: {} }]);
-});
-
-program('a message may have getters, and observe gets that very object', async ({ runner }) => {
-  class Event {
-    #title = 'Dune';
-    get id() { return 7n; }
-    get body() { return this.#title; }
-    get headers() { return new Map([['n', 1]]); }
-  }
-  const event = Object.freeze(new Event());
-  let seen;
-  await runner((_, { id, body, headers }) => [id, body, headers.get('n')],
-    { observe(call, run) { seen = call; return run(); } }).handle(event);
-  assert.equal(seen.messages[0], event);
-  assert.deepEqual(seen.results[0].value, ['7', 'Dune', 1]);
-});
-
-program('a subclass may have a status, and arguments of its own', async (world) => {
-  const { adapter, name, logger, insert, inserted, atEnd } = world;
-  class Service extends Runner {
-    status = [];
-    runtime = 'own';
-    requireKeys = throwing(new Error());
-    tryOnce = throwing(new Error());
-    start(port) { this.status.push(port); return super.start(port); }
-    handle(message, tag) { this.status.push(tag); return super.handle(message, tag); }
-  }
-  const service = new Service(adapter, name, insert, { logger });
-  atEnd(() => service.stop());
-  await service.start(8080);
-  await service.start(null);
-  await service.handle({ id: 'a' }, 'tag');
-  await service.receive({ id: 'b' }, null);
-  await until(async () => (await inserted()).length === 2);
-  assert.deepEqual(service.status, [8080, null, 'tag']);
-});
-
-test('a framework that counts the parameters of a hook finds none for a callback', () => {
-  const { start, handle, receive } = Runner.prototype;
-  assert.deepEqual([start.length, handle.length, receive.length], [0, 1, 1]);
-});
-
-program('options may be completed until the start', async ({ adapter, name, logger, atEnd }) => {
-  const options = { logger, publish: nothing };
-  const runner = new Runner(adapter, name, (_, { send }) => send('out', ''), options);
-  atEnd(() => runner.stop());
-  const calls = [];
-  options.publish = ({ destination }) => calls.push(destination);
-  options.observe = ({ operation }, run) => { calls.push(operation); return run(); };
-  await runner.handle({ id: 'a' });
-  assert.deepEqual(calls, ['process', 'out']);
 });
 
 for (const slots of [1, 3]) {

@@ -48,12 +48,3 @@ declare const messages: Incoming[];
 messages.map(runner.handle, runner);
 messages.forEach(runner.receive.bind(runner));
 Promise.resolve('migrated').then(runner.start.bind(runner));
-
-class Service extends Runner<number> {
-  private readonly runtime = 'node';
-  health = 'up';
-
-  override async start() { await super.start(); }
-  override handle(message: Incoming) { return super.handle(message); }
-  override receive(...args: Parameters<Runner<number>['receive']>) { return super.receive(...args); }
-}

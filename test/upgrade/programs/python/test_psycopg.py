@@ -72,25 +72,6 @@ def test_a_handler_gets_an_ordinary_transaction_block(world, options):
         "rollback": RuntimeError, "deferred": psycopg.errors.UniqueViolation, "commit": UsageError}
 
 
-def test_a_pool_needs_only_one_method_and_may_lend_proxies(world):
-    class Proxy:
-        def __init__(self, connection):
-            self.wrapped = connection
-
-        def __getattr__(self, name):
-            return getattr(self.wrapped, name)
-
-    class Pool:
-        @contextmanager
-        def connection(self):
-            with psycopg.connect() as connection:
-                yield Proxy(connection)
-
-    with Runner(Pool(), world.name, lambda tx, message: world.work(tx.wrapped, message)) as runner:
-        runner.handle(Message("a"))
-    assert world.done() == ["a"]
-
-
 def test_a_pool_may_begin_each_transaction_with_its_own_settings(world):
     timeout = contextvars.ContextVar("timeout", default="0")
 

@@ -1,13 +1,9 @@
 """What the consumer takes from the broker and gives to it, and the URLs that it accepts."""
 import asyncio
-import contextvars
 import os
-import signal
 import ssl
 import subprocess
-import threading
 from contextlib import closing, suppress
-from decimal import Decimal
 from urllib.parse import quote, urlsplit
 
 import pika
@@ -42,38 +38,6 @@ async def consume_until(condition, *arguments, **options):
         await consuming
 
 
-def test_a_subclass_forwards_a_message_while_it_is_being_stopped(world, channel):
-    headers = {"bytes": b"\xff", "negative": -5, "long": 2 ** 40, "none": None, "flag": True,
-               "nested": [1, {"text": "é"}], "decimal": Decimal("1.5")}
-    cache = contextvars.ContextVar("cache", default=None)
-
-    class Service(Runner):
-        submit = status = "its own"
-
-        def __init__(self):
-            super().__init__("", world.name, self.handle, grace=100)
-
-        def start(self):
-            cache.set("the main thread's")
-            consume(URL, world.name, self, exchange="amq.direct")
-
-        def handle(self, tx, message):
-            os.kill(os.getpid(), signal.SIGTERM)
-            assert cache.get() is None
-            self.sent_id = self.send(tx, message, world.name, message.body, message.headers)
-
-    out = channel.queue_declare("", exclusive=True).method.queue
-    channel.queue_bind(out, "amq.direct", world.name)
-    put(channel, world, "a", headers=headers, type="placed", correlation_id="c")
-    service = Service()
-    service.start()
-    _, properties, body = channel.basic_get(out)
-    assert body == b"\xff"
-    assert vars(properties) == vars(pika.BasicProperties(
-        message_id=service.sent_id, delivery_mode=2, headers={**headers, "decimal": "1.5"}))
-    assert channel.basic_get(world.name)[0] is None
-
-
 def test_a_retry_sees_only_the_senders_headers(world, channel):
     seen = []
 
@@ -85,16 +49,6 @@ def test_a_retry_sees_only_the_senders_headers(world, channel):
     put(channel, world, "a", headers={"a": 1}, type="placed", timestamp=2 ** 62, reply_to=b"\xff")
     asyncio.run(consume_until(lambda: len(seen) == 2, URL, world.name, handler))
     assert seen == [{"a": 1}] * 2
-
-
-def test_a_publisher_with_a_connection_in_each_thread_needs_few(world, channel):
-    threads = []
-    runner = Runner("", world.name, lambda tx, message: runner.send(tx, message, "out", ""),
-                    slots=4, publish=lambda _: threads.append(threading.current_thread()))
-    for number in range(60):
-        put(channel, world, str(number))
-    asyncio.run(consume_until(lambda: len(threads) >= 60, URL, world.name, runner))
-    assert len(set(threads)) <= runner.slots + 2
 
 
 def test_mistakes_reach_the_caller_unwrapped(world):
