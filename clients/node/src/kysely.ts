@@ -1,5 +1,6 @@
 // The adapter for Kysely on node-postgres.
 
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { Pool } from 'pg';
 import { intercept, libraryTransaction } from './database/lending.js';
 import { NOT_AWAITED, UsageError } from './messages/errors.js';
@@ -31,6 +32,7 @@ async function drainAfterError<T>(tx: Executor, work: Promise<T>): Promise<T> {
   try {
     return await work;
   } catch (error) {
+    await nextTurn(); // just as one query ends, a new one would overtake the queue too
     await query(tx, 'SELECT', []).catch(ignore);
     throw error;
   }

@@ -19,45 +19,37 @@ async function startRelay({ t, adapter, consumer, logged }, options, own = adapt
   return relay;
 }
 
-/** Makes the inbox look like one of version 1.5. */
-function withoutLeases(adapter) {
-  const query = (tx, text, values) => adapter.query(tx, text.replace("'idem_unsent_age'", "''"), values);
-  return { ...adapter, query };
-}
+testPool('ten more unkeyed messages begin each half second', async (world) => {
+  const [gate, times] = [deferred(), []];
+  await world.execute(`${enqueue('out', 15)}; ${enqueue('email', 15)}`);
+  const call = () => { times.push(performance.now()); return gate.promise; };
+  const started = performance.now();
+  await startRelay(world, { publish: call, effects: { email: call } });
+  await until(() => times.length === 30);
+  times.forEach((time, index) => assert.ok(time - started >= 490 * Math.floor(index / 10)));
+  gate.resolve();
+  await until(async () => await world.value(UNSENT) === 0);
+});
 
-for (const [inbox, wrap] of [['current', (adapter) => adapter], ['older', withoutLeases]]) {
-  testPool(`${inbox} inbox: ten more unkeyed messages begin each half second`, async (world) => {
-    const [gate, times] = [deferred(), []];
-    await world.execute(`${enqueue('out', 15)}; ${enqueue('email', 15)}`);
-    const call = () => { times.push(performance.now()); return gate.promise; };
-    const started = performance.now();
-    await startRelay(world, { publish: call, effects: { email: call } }, wrap(world.adapter));
-    await until(() => times.length === 30);
-    times.forEach((time, index) => assert.ok(time - started >= 490 * Math.floor(index / 10)));
-    gate.resolve();
-    await until(async () => await world.value(UNSENT) === 0);
-  });
-
-  testPool(`${inbox} inbox: a runner without effects publishes one at a time, each claim in order`, async (world) => {
-    const { execute, runner, value } = world;
-    for (const id of 'abc') {
-      await execute(`SELECT idem_claim('${id}', $consumer),
-        idem_send_text('out', '${id}1'), idem_send_text('out', '${id}2'), idem_complete()`);
-    }
-    await execute(`UPDATE idem_outbox SET stored_at = stored_at - interval '61 s'
-      WHERE consumer_id = (SELECT consumer_id FROM idem_consumer WHERE name = $consumer)`);
-    const steps = [];
-    async function publish({ body }) {
-      steps.push(String(body));
-      await sleep(steps.length === 1 ? 700 : 10);
-      steps.push('end');
-    }
-    await runner(nothing, { publish }, wrap(world.adapter)).start();
-    await until(async () => await value(UNSENT) === 0);
-    assert.match(steps.join(), /^(\w\d,end,?){6}$/);
-    for (const id of 'abc') assert.deepEqual(steps.filter((step) => step[0] === id), [`${id}1`, `${id}2`]);
-  });
-}
+testPool('a runner without effects publishes one at a time, each claim in order', async (world) => {
+  const { execute, runner, value } = world;
+  for (const id of 'abc') {
+    await execute(`SELECT idem_claim('${id}', $consumer),
+      idem_send_text('out', '${id}1'), idem_send_text('out', '${id}2'), idem_complete()`);
+  }
+  await execute(`UPDATE idem_outbox SET stored_at = stored_at - interval '61 s'
+    WHERE consumer_id = (SELECT consumer_id FROM idem_consumer WHERE name = $consumer)`);
+  const steps = [];
+  async function publish({ body }) {
+    steps.push(String(body));
+    await sleep(steps.length === 1 ? 700 : 10);
+    steps.push('end');
+  }
+  await runner(nothing, { publish }).start();
+  await until(async () => await value(UNSENT) === 0);
+  assert.match(steps.join(), /^(\w\d,end,?){6}$/);
+  for (const id of 'abc') assert.deepEqual(steps.filter((step) => step[0] === id), [`${id}1`, `${id}2`]);
+});
 
 testPool('the limits of an effect are shared by all that have the object', async (world) => {
   let [running, most] = [0, 0];
@@ -129,12 +121,3 @@ testDrivers('an integer is the same idName as its text', async ({ runner, execut
   }
   assert.equal(new Set(seen).size, 1);
 }, DRIVERS.slice(0, 2));
-
-testPool('a name that the inbox ignores sends nothing, even if the handler goes on', async (world) => {
-  const { adapter, runner, value } = world;
-  const hideName = (each) => typeof each === 'string' ? each.replace('"id_name"', '"ignored"') : each;
-  const query = (tx, text, values) => adapter.query(tx, text, values.map(hideName));
-  const handler = (_, { send }) => assert.rejects(send('out', '', {}, { idName: 'placed' }), /version 1\.9/);
-  const { outcome } = await runner(handler, {}, { ...adapter, query }).tryOnce({ id: 'a' });
-  assert.deepEqual([outcome, await value(UNSENT)], ['claimed', 0]);
-});

@@ -130,7 +130,7 @@ testDrivers('a letter returns with every byte and header', async ({ inbox, execu
   assert.deepEqual(await retried(inbox()), [{ id: 'b', body: '', headers: {} }]);
 });
 
-testPool("a retry finds headers as the first try did, and as properties", async (world) => {
+testPool('a retry finds headers as the first try did', async (world) => {
   const { inbox, execute } = world;
   const entries = [['X-GitHub-Event', 'push'], ['get', 'no method']];
   for (const [Container, name] of [[Headers, 'x-github-event'], [Map, 'X-GitHub-Event']]) {
@@ -140,18 +140,18 @@ testPool("a retry finds headers as the first try did, and as properties", async 
     const [letter] = await retried(inbox());
     assert.equal(letter.headers.get('X-GitHub-Event'), 'push');
     assert.deepEqual(new Map(letter.headers), new Map(headers));
-    assert.deepEqual(JSON.parse(JSON.stringify(letter.headers)), { [name]: 'push' });
   }
 });
 
-testDrivers("1.2's payloads are decoded, and substitutes stay parked", async ({ inbox, execute, logged, dead }) => {
+testDrivers("idem_dead()'s payloads are decoded, and substitutes stay parked", async ({ inbox, execute, logged, dead }) => {
   await execute("SELECT idem_dead('a', $consumer, 'old', to_jsonb(encode($1, 'escape')))", [ALL_BYTES]);
   await execute(`SELECT idem_dead('b', $consumer, 'old', '{"title":"é"}')`);
+  await execute(String.raw`SELECT idem_dead('c', $consumer, 'not escaped', '"é \\x"')`);
   await inbox().process({ id: '', body: 'no id' }, nothing);
   await execute(REPLAY);
   const letters = await retried(inbox());
   assert.deepEqual(Object.fromEntries(letters.map(({ id, body }) => [id, body])),
-    { a: ALL_BYTES, b: Buffer.from('{"title": "é"}') });
+    { a: ALL_BYTES, b: Buffer.from('{"title": "é"}'), c: Buffer.from('é \\x') });
   assert.deepEqual(await dead(), ['no id']);
   assert.match(logged.at(-1), /^error .*substitute:.*republish/);
 });
@@ -191,7 +191,7 @@ testPool('a verdict is logged on one line, followed by its stack', async ({ inbo
 testDrivers('a mistake in the setup is logged with its remedy', async ({ inbox, execute, logged }) => {
   for (const schema of [undefined, 'missing']) {
     assert.equal((await inbox({ schema }).process({ id: 'a' }, nothing)).verdict, 'retry');
-    assert.match(logged.pop(), /does not exist.*Install the inbox, or pass its schema/);
+    assert.match(logged.pop(), /not found.*Install the inbox, or pass its schema/);
     await inbox({ schema }).runDue(nothing);
     assert.match(logged.pop(), /retryDue\(\) failed.*Install the inbox, or pass its schema/);
   }

@@ -13,7 +13,6 @@ const { fromPrisma } = require('idem-inbox/prisma');
 const knex = require('knex');
 const { Kysely, PostgresDialect } = require('kysely');
 const { ADAPTERS, newPool, nothing, testPool, verdicts } = require('./drivers');
-const { example } = require('./manual');
 const { newPrisma } = require('./prisma');
 
 const WRITE = "INSERT INTO effect VALUES ('a')";
@@ -99,8 +98,8 @@ test('PGlite has no hooks, and reports a transaction that has failed after the w
   assert.equal((await inbox.process({ id: 'a' }, nothing)).verdict, 'retry');
 });
 
-function fromKnex({ t, database }) {
-  const db = knex({ client: 'pg', connection: { database, user: 'app' } });
+function fromKnex({ t, database }, options) {
+  const db = knex({ client: 'pg', connection: { database, user: 'app', options } });
   t.after(() => db.destroy());
   return {
     transaction: (work) => db.transaction(work),
@@ -138,14 +137,14 @@ for (const [name, end] of Object.entries(ENDINGS)) {
   });
 }
 
-testPool('a handler on Knex that commits has processed its message, position or letter', async (world) => {
-  const inbox = world.inbox({}, fromKnex(world));
+testPool('without require_finish, a handler on Knex that commits has processed its message', async (world) => {
+  const inbox = world.inbox({}, fromKnex(world, '-c idem_inbox.require_finish=off'));
   const handler = (trx) => trx.raw(WRITE).then(() => trx.commit());
   for (const message of [{ id: 'a' }, { stream: 's', position: 1, after: null }]) {
     assert.equal((await inbox.process(message, handler)).outcome, 'claimed');
   }
   await world.execute("SELECT idem_receive('b'::text, $consumer, 'x')");
-  assert.deepEqual([await inbox.retryDue(handler), await world.effects()], [1, [...'aaa']]);
+  assert.deepEqual([await inbox.retryDue(handler), await world.effects()], [0, [...'aaa']]);
 });
 
 testPool('a client that its handler releases stays out of the pool until its transaction ends', async (world) => {
@@ -168,6 +167,7 @@ const LEFTOVERS = {
   'a whole transaction': (client) => ['BEGIN', 'SELECT 1', 'ROLLBACK'].map((text) => client.query(text)),
   'a query whose failure it rolls back':
     (client) => client.query('BEGIN; SELECT 1 / 0').catch(() => client.query('ROLLBACK')),
+  'an open transaction': (client) => client.query(`BEGIN; ${WRITE}`),
   'a failed transaction': (client) => client.query('BEGIN; SELECT 1 / 0').catch(nothing),
 };
 
@@ -181,11 +181,10 @@ for (const [library, adapterOf] of Object.entries(ADAPTERS)) {
     const inbox = world.inbox({ attempts: 1 }, adapter);
     for (const id of Object.keys(LEFTOVERS)) {
       leave = LEFTOVERS[id];
-      assert.equal((await runner.tryOnce({ id: `once ${id}`, body: '' })).outcome, 'claimed', id);
       await runner.handle({ id: `runner ${id}`, body: '' });
       assert.equal((await inbox.process({ id, body: '' }, handler)).outcome, 'claimed', id);
     }
-    assert.deepEqual([(await world.effects()).length, await world.listed()], [15, {}]);
+    assert.deepEqual([(await world.effects()).length, await world.listed()], [12, {}]);
   });
 
   testPool(`${library}: a runner starts although a listener rolls back each released client`, async (world) => {
@@ -197,7 +196,7 @@ for (const [library, adapterOf] of Object.entries(ADAPTERS)) {
     assert.deepEqual([await world.effects(), await world.listed()], [[...'aaa'], {}]);
   });
 
-  testPool(`${library}: a dry run must throw inside the transaction`, async (world) => {
+  testPool(`${library}: only tryOnce() accepts an adapter that hides its rollback`, async (world) => {
     const adapter = adapterOf(newPool(world.database));
     const handler = (tx) => adapter.query(tx, WRITE, []);
     const message = { id: 'a', body: '' };
@@ -208,9 +207,53 @@ for (const [library, adapterOf] of Object.entries(ADAPTERS)) {
     };
     await assert.rejects(world.runner(handler, {}, silent).tryOnce(message), /rolled back/);
 
-    const throwing = new Function('adapter', `${example('UPGRADING.md', 'dry-run')}; return dryAdapter`)(adapter);
-    assert.equal((await world.runner(handler, {}, throwing).tryOnce(message)).outcome, 'claimed');
-    assert.equal((await world.inbox({}, throwing).process(message, handler)).outcome, 'claimed');
+    const dryRun = new Error('dry run');
+    const hiding = {
+      ...adapter,
+      async transaction(work) {
+        let result;
+        await adapter.transaction(async (tx) => {
+          result = await work(tx);
+          throw dryRun;
+        }).catch((error) => { if (error !== dryRun) throw error; });
+        return result;
+      },
+    };
+    assert.equal((await world.runner(handler, {}, hiding).tryOnce(message)).outcome, 'claimed');
+    const { verdict, error } = await world.inbox({}, hiding).process(message, handler);
+    assert.deepEqual([verdict, /not confirmed/.test(error.message)], ['retry', true]);
     assert.deepEqual([await world.effects(), await world.listed()], [[], {}]);
   });
 }
+
+/** Returns a pool of one connection, on which a test has turned every transaction into a savepoint. */
+async function inTestTransaction(database) {
+  const pool = newPool(database, { max: 2, idleTimeoutMillis: 0 });
+  const client = await pool.connect();
+  const query = client.query.bind(client);
+  await query('BEGIN');
+  const rewritten = (text) => text.replace(/^BEGIN$/, 'SAVEPOINT test').replace(/^ROLLBACK$/, 'ROLLBACK TO test');
+  client.query = (text, ...rest) => {
+    if (typeof text !== 'string') return query(text, ...rest);
+    if (!text.endsWith('COMMIT')) return query(rewritten(text), ...rest);
+    return query(text.replace(/COMMIT$/, 'RELEASE test')).then(() => ({ command: 'COMMIT' }));
+  };
+  client.release();
+  return pool;
+}
+
+testPool("only tryOnce() runs inside a test's transaction", async (world) => {
+  const adapter = fromPool(await inTestTransaction(world.database));
+  const runner = world.runner(async (tx, { send }) => {
+    await tx.query(WRITE);
+    await send('out', 'kept');
+    await tx.query('SAVEPOINT own');
+    await send('out', 'undone');
+    await tx.query('ROLLBACK TO own');
+  }, { slots: 1 }, adapter);
+  const { outcome, sent } = await runner.tryOnce({ id: 'a' });
+  assert.deepEqual([outcome, sent.map(({ body }) => String(body))], ['claimed', ['kept']]);
+  assert.equal((await runner.tryOnce({ id: 'a' })).outcome, 'duplicate');
+  assert.equal((await world.inbox({}, adapter).process({ id: 'b' }, assert.fail)).verdict, 'retry');
+  assert.deepEqual(await world.effects(), []);
+});

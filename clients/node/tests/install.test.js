@@ -20,11 +20,11 @@ test('replicas install together, and leave a newer inbox alone', async (t) => {
   const value = async (sql) => (await pool.query(`SELECT ${sql} AS value`)).rows[0].value;
 
   await Promise.all([1, 2, 3].map(() => install(pool, 'inbox')));
-  assert.equal(await value("inbox.idem_claim('a', 'c')"), 'claimed');
+  assert.equal(await value("inbox.idem_claim('a', 'c') || ' ' || inbox.idem_complete()"), 'claimed true');
 
-  await pool.query("CREATE OR REPLACE FUNCTION inbox.idem_version() RETURNS text RETURN '1.99.0'");
+  await pool.query("CREATE OR REPLACE FUNCTION inbox.idem_version() RETURNS text RETURN '99.0.0'");
   await install(pool);
-  assert.equal(await value('inbox.idem_version()'), '1.99.0');
+  assert.equal(await value('inbox.idem_version()'), '99.0.0');
 });
 
 test("the installer's warnings reach the process, from a pool or a client", async (t) => {

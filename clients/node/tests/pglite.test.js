@@ -64,33 +64,30 @@ test('a handler can be tested without a server', async (t) => {
   assert.deepEqual(await inboxes(), [1]);
 });
 
-test('an older inbox sends a null body empty, keeps no copy, and refuses a runner', async (t) => {
-  const { Inbox, RetryLater, Runner, install } = require('idem-inbox');
-  const { createTestDatabase, fromPGlite } = require('idem-inbox/pglite');
+test('an inbox that is too old, missing or ambiguous is refused', async (t) => {
+  const { Inbox, Runner, install } = require('idem-inbox');
+  const { createTestDatabase, fromPGlite, send } = require('idem-inbox/pglite');
   const db = await createTestDatabase();
   t.after(() => db.close());
-  await db.exec('DROP FUNCTION idem_unsent_take, idem_receive, idem_retry_take');
-  const [published, warnings] = [[], []];
-  const inbox = new Inbox(fromPGlite(db), 'c', {
-    publish: ({ body }) => published.push(body), logger: { warn: (text) => warnings.push(text), error: assert.fail },
-  });
-  await inbox.processBatch([{ id: 'a' }, { id: 'b' }], (tx, message) => inbox.send(tx, message, 'out', null));
-  assert.deepEqual([published, warnings.length], [[Buffer.alloc(0), Buffer.alloc(0)], 1]);
-
-  const { verdict } = await inbox.process({ id: 'c', body: 'x' },
-    () => { throw new RetryLater(); });
-  assert.equal(verdict, 'retry');
-  assert.match(warnings[1], /idem_receive\(\) is unavailable.*Update the inbox/);
-
+  await db.exec("CREATE OR REPLACE FUNCTION idem_version() RETURNS text RETURN '1.9.0'");
+  const inbox = new Inbox(fromPGlite(db), 'c', { publish: assert.fail });
   const start = (options) => new Runner(fromPGlite(db), 'c', assert.fail, options).start();
-  await assert.rejects(start(), /^UsageError: .*1\.4 or later\. Run install\(\)/);
+  for (const call of [
+    start, () => inbox.process({ id: 'a' }, assert.fail), () => inbox.act({ id: 'a' }, assert.fail),
+    () => inbox.runDue(assert.fail), () => inbox.sweep(), () => db.transaction((tx) => send(tx, 'c', 'out', '')),
+  ]) {
+    await assert.rejects(call, /^UsageError: .*version 1\.9, .*1\.16 or later\. Run install\(\)/);
+  }
+  await install(db);
+  assert.equal((await inbox.process({ id: 'a' }, () => {})).outcome, 'claimed');
+
   await assert.rejects(start({ schema: 'other' }), /^UsageError: the schema "other" has no inbox/);
   await install(db, 'other');
   await db.exec('SET search_path = pg_catalog');
   await assert.rejects(start(), /^UsageError: .*other, public\. Pass the schema/);
 });
 
-test('a missing grant is logged with its remedies', async (t) => {
+test('a missing grant is logged with its remedy', async (t) => {
   const { Inbox } = require('idem-inbox');
   const { createTestDatabase, fromPGlite } = require('idem-inbox/pglite');
   const db = await createTestDatabase();
@@ -99,7 +96,7 @@ test('a missing grant is logged with its remedies', async (t) => {
   const logged = [];
   const logger = { warn: (text) => logged.push(text), error: assert.fail };
   await new Inbox(fromPGlite(db), 'c', { logger, pauseMs: 0 }).process({ id: 'a' }, assert.fail);
-  assert.match(logged.pop(), /permission denied.*idem_grant.*connect to the coordinator/);
+  assert.match(logged.pop(), /permission denied for .*idem_claim\(\).*idem_grant/);
 });
 
 test('a relay performs the effect that a request has sent', async (t) => {

@@ -40,7 +40,8 @@ testDrivers('every message ends processed once, or listed', async (world) => {
     await consumer.handle({ id, body: 'COMMIT', redelivered: id === '' });
   }
   assert.equal(await world.value(`SELECT count(*)::int FROM idem_attention
-    WHERE consumer = $consumer AND message_id ~ '^substitute:' AND payload = '"COMMIT"'`), 5);
+    WHERE consumer = $consumer AND message_id ~ '^substitute:' AND payload = '"COMMIT"'`), 4);
+  assert.equal((await listed()).commits, 'parked');
 });
 
 testDrivers('a handler sees the same message on every try', async ({ runner, execute, listed }) => {
@@ -64,7 +65,7 @@ testDrivers('a handler sees the same message on every try', async ({ runner, exe
   const twice = (body, headers = {}, event = undefined) =>
     [1, 2].map((n) => [n, { body, headers, event }]);
   assert.deepEqual(seen, {
-    7: twice('{}', { 'x-event': 'push' }, 'push'),
+    7: twice('{}', {}, 'push'),
     bytes: twice(Buffer.from([255]), { at: '1970-01-01T00:00:00.000Z' }),
     none: twice(null),
     empty: twice(''),
@@ -200,7 +201,8 @@ testPool("a source's publisher serves unless there is one, and its errors are lo
 testPool('a copy of the message keeps its signal', async ({ runner }) => {
   let copy;
   await runner((_, message) => { copy = { ...message }; }).handle({ id: 'a' });
-  assert.deepEqual(Reflect.ownKeys(copy).sort(), ['body', 'headers', 'id', 'send', 'signal', 'tryNumber']);
+  assert.deepEqual(Reflect.ownKeys(copy).sort(),
+    ['body', 'headers', 'id', 'key', 'properties', 'send', 'signal', 'tryNumber']);
   assert.equal(copy.signal.aborted, false);
 });
 

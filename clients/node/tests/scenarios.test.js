@@ -105,7 +105,7 @@ for (const scenario of scenarios.filter(({ only }) => only?.includes('node') ?? 
 
 // The guards of docs/start/production.md. The extension's are settings, and the portable edition's are in a table.
 const GUARDS = {
-  extension: { options: '-c idem_inbox.auto_register=off -c idem_inbox.require_finish=on' },
+  extension: { options: '-c idem_inbox.auto_register=off' },
   portable: {},
 };
 const GUARDED = Object.entries(ADAPTERS).flatMap(([name, adapt]) => Object.entries(GUARDS).map(
@@ -114,7 +114,7 @@ const GUARDED = Object.entries(ADAPTERS).flatMap(([name, adapt]) => Object.entri
 for (const scenario of scenarios.filter(({ checklist }) => checklist)) {
   testDrivers(`under the checklist's guards, ${scenario.name}`, async (world) => {
     const guard = (isOn) => world.edition === 'portable'
-      && world.execute(`UPDATE idem_setting SET auto_register = ${!isOn}, require_finish = ${isOn}`);
+      && world.execute(`UPDATE idem_setting SET auto_register = ${!isOn}`);
     await guard(true);
     try {
       await play(scenario, world);

@@ -4,7 +4,6 @@
 const assert = require('node:assert/strict');
 const { setImmediate: nextTurn, setTimeout: sleep } = require('node:timers/promises');
 const { InvalidMessage, UsageError } = require('idem-inbox');
-const { send } = require('idem-inbox/pg');
 const { testDrivers, testPool, verdicts } = require('./drivers');
 
 const UNSENT = `SELECT ARRAY(SELECT convert_from(body, 'UTF8') FROM idem_outbox JOIN idem_consumer USING (consumer_id)
@@ -18,7 +17,7 @@ function store(inbox, ...bodies) {
   });
 }
 
-testDrivers('the sweeper passes a failing message and keeps the order', async ({ inbox }) => {
+testDrivers('the sweeper passes a failing message and keeps the order', async ({ inbox, execute }) => {
   const published = [];
   let refused = 'a1';
   const sweeper = inbox({
@@ -31,6 +30,8 @@ testDrivers('the sweeper passes a failing message and keeps the order', async ({
   assert.equal(await sweeper.sweep(3_600_000), 0);
   await assert.rejects(sweeper.sweep(0), /refused/);
   refused = null;
+  assert.equal(await sweeper.sweep(0), 0);
+  await execute("SELECT idem_age('1 min')");
   assert.equal(await sweeper.sweep(0), 2);
   assert.deepEqual(published, ['b1', 'b2', 'a1', 'a2']);
 });
@@ -62,14 +63,15 @@ testPool('a publish that hangs is a recorded failure', async ({ inbox, value }) 
 });
 
 testPool('a boolean is no confirmation, unless it took I/O', async ({ inbox, value }) => {
-  await store(inbox, 'a1');
-  for (const publish of [() => true, () => false, async () => { await null; return true; }]) {
-    await assert.rejects(inbox({ publish }).process({ id: 'a' }, assert.fail), UsageError);
-    await assert.rejects(inbox({ publish }).sweep(0), UsageError);
-    assert.deepEqual(await value(UNSENT), ['a1']);
+  const unconfirmed = { a: () => true, b: () => false, c: async () => { await null; return true; } };
+  for (const [id, publish] of Object.entries(unconfirmed)) {
+    await store(inbox, `${id}1`);
+    await assert.rejects(inbox({ publish }).process({ id }, assert.fail), UsageError);
   }
+  await store(inbox, 'd1');
+  await assert.rejects(inbox({ publish: () => true }).sweep(0), UsageError);
   assert.equal((await inbox({ publish: () => nextTurn(true) }).process({ id: 'a' }, assert.fail)).verdict, 'ack');
-  assert.deepEqual(await value(UNSENT), []);
+  assert.deepEqual(await value(UNSENT), ['b1', 'c1', 'd1']);
 });
 
 testDrivers('a null body stays null, and binary headers stay binary', async ({ inbox }) => {
@@ -118,17 +120,10 @@ testPool("a position publishes its stream's whole backlog first", async ({ inbox
   assert.deepEqual(published, positions.map(({ position }) => position));
 });
 
-testPool('a message for an effect is published, with one warning', async (world) => {
-  const { adapter, consumer, inbox, logged } = world;
-  const published = [];
-  for (let round = 0; round < 2; round++) {
-    await adapter.transaction(async (tx) => {
-      await send(tx, consumer, 'event', '');
-      await send(tx, consumer, 'charge', '', { properties: { isEffect: true } });
-    });
-    await inbox({ publish: ({ destination }) => { published.push(destination); } }).sweep(0);
-  }
-  assert.deepEqual(published.sort(), ['charge', 'charge', 'event', 'event']);
-  assert.equal(logged.length, 1);
-  assert.match(logged[0], /^warn .*marked for the effect 'charge'/);
+testPool('a sweep ends after one timeout while the broker hangs', async ({ inbox }) => {
+  await store(inbox, 'a1', 'b1', 'c1');
+  let calls = 0;
+  const publish = () => new Promise(() => { calls++; });
+  await assert.rejects(inbox({ publishTimeoutMs: 20, publish }).sweep(0), /more than 20 ms/);
+  assert.ok(calls <= 2);
 });

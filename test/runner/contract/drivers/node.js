@@ -3,6 +3,7 @@
 
 const { AsyncLocalStorage } = require('node:async_hooks');
 const { createInterface } = require('node:readline');
+const { setTimeout: sleep } = require('node:timers/promises');
 const {
   Inbox, InvalidMessage, Relay, RetryLater, Runner, RunnerStopped, UnstorableMessage,
 } = require('idem-inbox');
@@ -14,13 +15,14 @@ async function inTransaction(pool, work) {
   const client = await pool.connect();
   try {
     await client.query('BEGIN');
-    await work(client);
+    const result = await work(client);
     await client.query('COMMIT');
+    client.release();
+    return result;
   } catch (error) {
     client.release(true);
     throw error;
   }
-  client.release();
 }
 
 /** Each returns an adapter and its send(), and how a program runs a statement and a transaction. */
@@ -31,6 +33,19 @@ const LIBRARIES = {
       adapter: fromPool(pool), send,
       execute: (tx, text) => tx.query(text),
       transact: (work) => inTransaction(pool, work),
+    };
+  },
+  /** As a program would write it, on a library that has a hook and ignores the answer to COMMIT. */
+  own(pool) {
+    const transaction = (work) => inTransaction(pool, async (client) => {
+      const hooks = { isSpoiled: false };
+      const result = await work({ client, hooks });
+      if (hooks.isSpoiled) await client.query('SELECT 1 / 0').catch(() => {});
+      return result;
+    });
+    return {
+      adapter: { transaction, query: ({ client }, text, values) => client.query(text, values) },
+      execute: ({ client }, text) => client.query(text),
     };
   },
   drizzle(pool) {
@@ -67,7 +82,7 @@ const LIBRARIES = {
 /** Takes the next step of each running callback, by its key. */
 const mailboxes = [];
 const context = new AsyncLocalStorage();
-let runner, library, settings;
+let runner, connections, library, settings;
 
 const emit = (event, fields) => console.log(JSON.stringify({ event, ...fields }));
 const bodyOf = ({ body }) => body === null ? null : Buffer.from(body, 'base64');
@@ -126,7 +141,7 @@ async function obey(event, tx, message, fields = writeMessage(message)) {
   emit(event, { key, context: context.getStore(), ...fields });
   for (let lastError; ;) {
     const step = await new Promise((resolve) => { mailboxes[key] = resolve; });
-    if (step.do === 'return') return event === 'was_done' ? step.value : undefined;
+    if (step.do === 'return') return 'error' in step ? new Error(step.error) : step.value ?? undefined;
     if (step.do === 'raise') throw errorOf(step, lastError);
     lastError = await answer(step, tx, message);
   }
@@ -152,8 +167,8 @@ function effectOf({ was_done: canAsk, lease, concurrency, per_second: perSecond,
 }
 
 function create({ consumer, publishes, pool, options, relay, effects = {}, ...request }) {
-  library = LIBRARIES[process.argv[2]](
-    new Pool({ max: pool.size ?? POOL_SIZE, query_timeout: milliseconds(pool.query_timeout) }));
+  connections = new Pool({ max: pool.size ?? POOL_SIZE, query_timeout: milliseconds(pool.query_timeout) });
+  library = LIBRARIES[pool.own_adapter ? 'own' : process.argv[2]](connections);
   settings = {
     slots: options.slots,
     schema: options.schema,
@@ -196,8 +211,30 @@ async function tryOnce(request) {
   return { outcome, sent: sent.map(writeMessage) };
 }
 
+const ownLoop = (consumer, options) =>
+  new Inbox(library.adapter, consumer, { schema: settings.schema, logger: settings.logger, pauseMs: 1, ...options });
+
+async function processInOwnLoop(request) {
+  const inbox = ownLoop(runner.consumer, { publish: settings.publish });
+  const { verdict } = await inbox.process(readMessage(request)[0], (tx, message) =>
+    obey('try', tx, { ...message, send: (...outgoing) => inbox.send(tx, message, ...outgoing) }));
+  return verdict;
+}
+
+function execute(tx, { statement, timeout }) {
+  const running = library.execute(tx, statement);
+  if (!timeout) return running;
+  return Promise.race([running, sleep(milliseconds(timeout)).then(() => { throw new Error('the query timed out'); })]);
+}
+
+async function leaveTransaction({ statement }) {
+  const client = await connections.connect();
+  await client.query(`BEGIN; ${statement}`);
+  client.release();
+}
+
 async function perform(request, tx, message) {
-  const { call, consumer, id, wait } = request;
+  const { call, consumer, id, wait, fails } = request;
   switch (request.do) {
     case 'create': return create(request);
     case 'start': return runner.start({ wait });
@@ -207,15 +244,18 @@ async function perform(request, tx, message) {
     case 'try_once': return tryOnce(request);
     case 'outbox_metrics': return renamed(runner.outboxMetrics(), snakeCase);
     case 'slots': return runner.slots;
-    case 'require_keys': return runner.requireKeys();
     case 'report': return report(request);
     case 'start_rival': return new Runner(library.adapter, runner.consumer, () => {}, settings).start();
     case 'start_relay': return new Relay(library.adapter, request.sender, settings).start();
     case 'transaction': return library.transact((own) => obey('transaction', own, null, { call }));
-    case 'sql': return void await library.execute(tx, request.statement);
+    case 'sql': return void await execute(tx, request);
     case 'branch': return void obey('branch', tx, message, {});
     case 'send': return send(request, tx, message);
-    case 'act': return void await new Inbox(library.adapter, consumer, settings).act({ id }, () => {});
+    case 'act': return void await ownLoop(consumer).act({ id }, () => { if (fails) throw new Error('planned'); });
+    case 'process': return processInOwnLoop(request);
+    case 'sweep': return ownLoop(runner.consumer, { publish: callback('publish') }).sweep(0);
+    case 'spoil_commit': return void (tx.hooks.isSpoiled = true);
+    case 'leave_transaction': return leaveTransaction(request);
     default: throw new Error(`unknown request ${request.do}`);
   }
 }
