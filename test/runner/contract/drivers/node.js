@@ -212,7 +212,7 @@ async function tryOnce(request) {
 }
 
 const ownLoop = (consumer, options) =>
-  new Inbox(library.adapter, consumer, { schema: settings.schema, logger: settings.logger, pauseMs: 1, ...options });
+  new Inbox(library.adapter, consumer, { schema: settings.schema ?? 'In box', logger: settings.logger, pauseMs: 1, ...options });
 
 async function processInOwnLoop(request) {
   const inbox = ownLoop(runner.consumer, { publish: settings.publish });

@@ -4,7 +4,8 @@ from harness.callbacks import Callback
 from harness.unpolled import create
 from harness.world import World
 
-RUNNERS = ["asyncio", "asyncio-pool", "sqlalchemy-async", "asyncpg"]
+RUNNERS = ["asyncio", "asyncio-pool", "sqlalchemy-async", "asyncpg",
+           "node", "kysely", "drizzle", "prisma"]
 SPARES = 4
 
 

@@ -4,7 +4,7 @@ from harness.callbacks import Callback, obey
 from harness.unpolled import create
 from harness.world import World
 
-RUNNERS = ["python", "asyncio"]
+RUNNERS = ["python", "asyncio", "node"]
 
 # What each call returns, and a part of the error that is then stored.
 FAILURES = {
