@@ -68,9 +68,9 @@ testPool('a boolean is no confirmation, unless it took I/O', async ({ inbox, val
     await store(inbox, `${id}1`);
     await assert.rejects(inbox({ publish }).process({ id }, assert.fail), UsageError);
   }
+  assert.equal((await inbox({ publish: () => nextTurn(true) }).process({ id: 'a' }, assert.fail)).verdict, 'ack');
   await store(inbox, 'd1');
   await assert.rejects(inbox({ publish: () => true }).sweep(0), UsageError);
-  assert.equal((await inbox({ publish: () => nextTurn(true) }).process({ id: 'a' }, assert.fail)).verdict, 'ack');
   assert.deepEqual(await value(UNSENT), ['b1', 'c1', 'd1']);
 });
 

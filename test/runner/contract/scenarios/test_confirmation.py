@@ -6,6 +6,7 @@ from harness.world import World
 
 # Their packages cannot see the answer to COMMIT.
 RUNNERS = ["node"]
+CONTENT = {"body": "", "headers": {}, "redelivered": False}
 
 
 def create(world: World) -> Runner:
@@ -37,6 +38,6 @@ def test_a_runner_parks_a_try_whose_commit_is_not_confirmed(world: World) -> Non
 @scenario(since="2.0", only=RUNNERS)
 def test_an_own_loop_parks_a_try_whose_commit_is_not_confirmed(world: World) -> None:
     runner = create(world)
-    expect([runner.call("process", id=name, body="", headers={}).wait()
+    expect([runner.call("process", id=name, **CONTENT).wait()
             for name in ("spoiled", "sound")], ["dead", "ack"])
     expect_parked(world, runner)

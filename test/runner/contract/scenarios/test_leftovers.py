@@ -4,6 +4,7 @@ from harness.world import World
 
 # Their pools take back a connection that is in a transaction.
 RUNNERS = ["node", "kysely", "drizzle", "prisma"]
+CONTENT = {"body": "", "headers": {}, "redelivered": False}
 
 
 @scenario(since="2.0", quick=True, any_edition=True, only=RUNNERS)
@@ -15,7 +16,7 @@ def test_no_message_commits_what_the_last_borrower_has_left_open(world: World) -
     leave_transaction()
     runner.handle("runner").wait()
     leave_transaction()
-    expect(runner.call("process", id="own loop", body="", headers={}).wait(), "ack")
+    expect(runner.call("process", id="own loop", **CONTENT).wait(), "ack")
     expect((world.effects(), world.backends("state <> 'idle'")), (["own loop", "runner"], []))
 
 

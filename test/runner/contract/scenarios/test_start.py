@@ -3,6 +3,7 @@ from harness import Mailer, eventually, expect, require, scenario, wait_until
 from harness.world import World
 
 RUNNERS = ["python", "asyncio", "node"]
+CONTENT = {"body": "", "headers": {}, "redelivered": False}
 OUTBOX = ("idem_send, idem_sent, idem_unsent_ready, idem_unsent_lease, idem_unsent_renew,"
           " idem_unsent_release, idem_unsent_report, idem_unsent_fail, idem_unsent_age")
 
@@ -26,7 +27,7 @@ def test_an_inbox_before_1_16_is_refused(world: World) -> None:
         expect("ALTER EXTENSION idem_inbox UPDATE" in error, world.edition == "extension")
     error = world.create(relay=True, publish=True).start().error()
     require("needs 1.16 or later" in error, f"a relay's error is unclear: {error}")
-    error = world.create().call("process", id="a", body="", headers={}).error()
+    error = world.create().call("process", id="a", **CONTENT).error()
     require("needs 1.16 or later" in error, f"an own loop's error is unclear: {error}")
 
 
@@ -61,8 +62,8 @@ def test_only_a_runner_that_sends_waits_for_the_grants_of_the_outbox(world: Worl
 def test_an_own_loop_takes_no_message_until_it_has_its_grants(world: World) -> None:
     world.sql("REVOKE ALL ON FUNCTION idem_fail FROM app")
     runner = world.create()
-    expect(runner.call("process", id="a", body="", headers={}).wait(), "retry")
+    expect(runner.call("process", id="a", **CONTENT).wait(), "retry")
     expect(runner.tried(), [])
     world.sql("SELECT idem_grant('app', 'consumer')")
-    expect(runner.call("process", id="a", body="", headers={}).wait(), "ack")
+    expect(runner.call("process", id="a", **CONTENT).wait(), "ack")
     expect(world.effects(), ["a"])
