@@ -1,6 +1,6 @@
 # The commit of phase one waits for the standby that synchronous replication
 # names, whatever the session's synchronous_commit says; a plain claim does as
-# the session says.
+# the session says.  The portable edition's duplicates wait at their commit.
 
 use strict;
 use warnings;
@@ -47,6 +47,14 @@ foreach my $level ('off', 'local')
 IdemTest::check_waits_for_standby($node, 'local', $_, '(claimed,1)')->quit
   foreach q{SELECT portable.idem_begin('begun', 'mail.confirm')},
   q{BEGIN \; SELECT idem_begin('prepared', 'mail.confirm') \; PREPARE TRANSACTION 'begun'};
+
+# The first copy's commit has not reached the standby, so a failover would lose an acknowledged duplicate.
+foreach my $claim (q{portable.idem_claim('a', 'c')}, q{portable.idem_claim('b', 'c', max_wait => '1 min')},
+	q{min(outcome) FROM portable.idem_claim_many('{c, d}'::text[], 'c')}, q{portable.idem_claim_position('s', 0, 'c')})
+{
+	$node->safe_psql('postgres', "SET synchronous_commit = local; SELECT $claim");
+	IdemTest::check_waits_for_standby($node, 'on', "SELECT $claim", 'duplicate')->quit;
+}
 
 $node->stop;
 done_testing();

@@ -7,7 +7,7 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
-use IdemTest qw(bare_claims no_worker);
+use IdemTest qw(bare_claims);
 use Test::More;
 
 my $node = IdemTest::new_node('main', preload => 1);

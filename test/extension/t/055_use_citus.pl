@@ -157,7 +157,7 @@ foreach my $edition ('extension', 'portable')
 
 	# The session has cached its plans by the time that the table is distributed.
 	foreach my $case ([ 'record', "idem_claim('new ' || g, 'c')" ],
-		[ 'stream', "idem_claim_position('s', g, 'c')" ])
+		[ 'stream', "idem_claim_position('s', g, 'c', after => -1)" ])
 	{
 		my ($name, $claim) = @$case;
 		my $error = error_of(qq{

@@ -68,7 +68,7 @@ is( $node->safe_psql('migrated', "$before $script $after
 		SELECT pronamespace::regnamespace FROM pg_proc WHERE proname = 'idem_version'"),
 	'inbox', "the manual's migration keeps its schema outside a transaction");
 like(($node->psql('migrated', "SET LOCAL idem.schema = inbox; $script"))[2],
-	qr/WARNING:  installing idem_inbox into schema public/, 'a setting that has lapsed is reported');
+	qr/ERROR:  cannot choose a schema/, 'a setting that has lapsed is refused');
 
 # A tool rebuilds a test database after an update, and replays the first migration over the newer inbox.
 my $next_release = $script =~ s/(file_version CONSTANT.*)'[\d.]+'/$1'99.0'/r;
@@ -97,7 +97,7 @@ my $inboxes = q{SELECT string_agg(pronamespace::regnamespace::text, ' ') FROM pg
 like(($node->psql('migrated', "BEGIN; SET LOCAL idem.schema = missing; $uninstall"))[2],
 	qr/ERROR:  schema "missing" does not hold the portable edition/, 'uninstall.sql does not fall back on the current schema');
 is($node->safe_psql('migrated', "BEGIN; SET LOCAL idem.schema = inbox; $uninstall SHOW search_path; $inboxes; ROLLBACK"),
-	qq{"\$user", public\npublic}, 'it removes the inbox that idem.schema names, and leaves search_path alone');
+	qq{"\$user", public\n}, 'it removes the inbox that idem.schema names, and leaves search_path alone');
 
 my $down = example('docs/start/frameworks.md', 'down');
 $node->safe_psql('postgres', 'CREATE DATABASE declared');
@@ -136,21 +136,16 @@ is($node->safe_psql('hinted', "$in_transaction $inboxes; $nothing_set; $claim"),
 
 $node->safe_psql('hinted', 'ALTER SCHEMA hidden RENAME TO public');
 like(($node->psql('hinted', "SET LOCAL idem.schema = inbox; $script"))[2],
-	qr/HINT: .*run uninstall.sql on schema public .* this file in one transaction/,
-	'an update that has landed in public gets a remedy');
-is( $node->safe_psql('hinted', "BEGIN; SET LOCAL idem.schema = public; $uninstall COMMIT;
-		$in_transaction $inboxes; $nothing_set; $claim"),
-	"inbox\n$defaults\nduplicate", 'that hint leaves one inbox, with its records, and no setting');
-
+	qr/ERROR: .*\nHINT: .* this file in one transaction/, 'an update that would land in public gets a remedy');
 like(($node->psql('hinted', $script))[2],
-	qr/\A[^\n]*WARNING:  installing a second inbox into schema "public", although schema "inbox" has one\nDETAIL: .*\nHINT: .*run uninstall.sql on schema public .* SET LOCAL idem.schema .*\z/,
-	'an update that names no schema gets one warning');
-is(($node->psql('hinted', $script))[2], '', 'an update of that second inbox gets none');
-is(($node->psql('hinted', "BEGIN; SET LOCAL idem.schema = public; COMMIT; $script"))[2],
-	'', 'even if idem.schema has lapsed, because uninstalling would lose its records');
-is( $node->safe_psql('hinted', "BEGIN; SET LOCAL idem.schema = public; $uninstall COMMIT;
-		$in_transaction $inboxes; $claim"),
-	"inbox\nduplicate", 'its hint leaves one inbox, with its records');
+	qr/ERROR:  cannot install a second inbox into schema "public".*\nDETAIL: .*\nHINT: .* SET LOCAL idem.schema/,
+	'and so does one that names no schema');
+is($node->safe_psql('hinted', "$in_transaction $inboxes; $nothing_set; $claim"),
+	"inbox\n$defaults\nduplicate", 'their hint leaves one inbox, with its records, and no setting');
+
+is(($node->psql('hinted', "BEGIN; SET LOCAL idem.schema = public; $script COMMIT"))[2], '', 'a second inbox in public can be asked for');
+is(($node->psql('hinted', $script))[2], '', 'and is then updated without a name');
+is(($node->psql('hinted', "BEGIN; SET LOCAL idem.schema = public; COMMIT; $script"))[2], '', 'even if idem.schema has lapsed');
 
 is( as('NONE', q{
 		SELECT count(*) > 500, string_agg(oid::regprocedure::text, ' ') FILTER (

@@ -9,7 +9,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemPortable;
-use IdemTest qw(bare_claims no_worker);
+use IdemTest qw(no_worker);
 use PostgreSQL::Test::Utils;
 use Test::More;
 
@@ -20,7 +20,7 @@ my $open = q{SELECT count(*) FROM pg_proc
 	WHERE pronamespace = 'public'::regnamespace AND has_function_privilege('public', oid, 'EXECUTE')
 	  AND proname NOT IN ('idem_fingerprint', 'idem_cloudevent_id', 'idem_short_id', 'idem_cause', 'idem_error_text', 'idem_body_text', 'idem_text')};
 
-$node->safe_psql('postgres', "$script SELECT idem_claim('m', 'c'); CREATE DATABASE copy");
+$node->safe_psql('postgres', "$script SELECT idem_claim('m', 'c'), idem_complete(); CREATE DATABASE copy");
 $node->command_ok([ 'pg_dump', '-Fc', '--no-sync', '-f', $dump, 'postgres' ], 'dump');
 $node->command_ok([ 'pg_restore', '--no-privileges', '-d', 'copy', $dump ], 'restore');
 cmp_ok($node->safe_psql('copy', $open), '>', 0, 'the restore opens the functions to PUBLIC');
@@ -41,7 +41,7 @@ sub answer
 	return join ' ', grep { /[^|]/ } split(/\n/, $rows), $errors =~ /ERROR:  (\w+)/g;
 }
 
-$node->safe_psql('postgres', 'CREATE ROLE app; UPDATE idem_setting SET require_finish = true');
+$node->safe_psql('postgres', 'CREATE ROLE app');
 my $install = slurp_file(IdemPortable::path('portable/prelude.sql')) =~ s/\@target\@/NULL/r =~ s/\@script\@/$script/r;
 
 # pg_dump has all its locks before it writes, and keeps them while the pipe is full.
@@ -56,9 +56,10 @@ is(answer("UPDATE idem_setting SET $_"), '', "SET $_")
 is(answer("SELECT idem_claim('open', 'c'), idem_claim_position('s', 1, 'c')"), 'claimed|claimed', 'the guard is off');
 is(answer("UPDATE idem_setting SET require_finish = true; SELECT idem_claim('refused', 'c')"), '2D000', 'and on again');
 is(answer("SELECT idem_claim_position('s', 2, 'c')"), '2D000', 'also for streams');
-is(answer("DELETE FROM idem_setting; SELECT idem_claim('unguarded', 'c')"), 'claimed', 'the settings return to their defaults');
+is(answer("UPDATE idem_setting SET require_finish = false; DELETE FROM idem_setting; SELECT idem_claim('refused', 'c')"),
+	'2D000', 'the settings return to their defaults');
 is(answer("SELECT idem_set_retention('10 days'); SELECT require_finish FROM idem_setting"),
-	'f', 'a new row of settings does not revive the disabled guard');
+	't', 'which a new row of settings has too');
 is(answer($_->[0]), $_->[1] // '', $_->[0])
   foreach [ "SELECT idem_set_retention('20 days')" ], [ "SELECT idem_grant('app', 'consumer'), idem_grant('app', 'backup')" ],
   [ "SELECT idem_register('other', owner => 'app'), idem_set_schedule('other', '1 s')" ], [ "CALL idem_unregister('other')" ],
@@ -71,9 +72,6 @@ is( answer(q{SELECT count(*) FROM pg_locks JOIN pg_stat_activity USING (pid)
 	'1', 'the backup has held its locks throughout');
 my @rest = <$backup>;
 ok(close $backup, 'and succeeds');
-is( answer(q{UPDATE idem_setting SET require_finish = true; UPDATE idem_setting SET require_finish = false;
-		SELECT count(*) FROM pg_trigger WHERE tgname = 'idem_require_finish'}),
-	'0', "without a backup, the guard's triggers are dropped");
 
 $node->stop;
 done_testing();

@@ -67,7 +67,7 @@ foreach my $size (999, 1000, 1001, 2001)
 
 foreach my $start ('', 'SET CONSTRAINTS ALL IMMEDIATE;')
 {
-	my $batch = "BEGIN; $start SELECT FROM idem_claim_many(ARRAY[gen_random_uuid(), gen_random_uuid()], 'renewed');";
+	my $batch = "SET idem.require_finish = on; BEGIN; $start SELECT FROM idem_claim_many(ARRAY[gen_random_uuid(), gen_random_uuid()], 'renewed');";
 
 	like(($node->psql('postgres', "$batch COMMIT"))[2], qr/did not complete 2 claims/, "$start the guard refuses an open batch");
 	is(($node->psql('postgres', "$batch SELECT idem_complete(); COMMIT"))[2], '', "$start it lets a completed one pass");

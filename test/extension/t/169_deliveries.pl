@@ -10,7 +10,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemPortable;
-use IdemTest qw(bare_claims no_worker);
+use IdemTest qw(no_worker);
 use PostgreSQL::Test::Utils;
 use Test::More;
 
@@ -137,8 +137,7 @@ sub check_foreign_headers
 
 $node->safe_psql('postgres', q{
 	CREATE ROLE app LOGIN;
-	ALTER ROLE app SET idem_inbox.auto_register = off;
-	ALTER ROLE app SET idem_inbox.require_finish = on});
+	ALTER ROLE app SET idem_inbox.auto_register = off});
 
 foreach my $edition ('extension', 'portable')
 {

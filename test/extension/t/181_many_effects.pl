@@ -29,7 +29,7 @@ my $rows_read = q{
 my %outcome = (
 	done => "SELECT $backlog + $effects - count(*) FROM idem_outbox",
 	redo => q{SELECT count(*) FROM idem_outbox WHERE destination = 'charge' AND due_at > stored_at},
-	complete => q{SELECT count(*) FROM idem_outbox WHERE headers -> '$idem_send' ? 'happened'});
+	complete => "SELECT $backlog + $effects - count(*) FROM idem_outbox");
 
 sub settle
 {
