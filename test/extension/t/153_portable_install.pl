@@ -213,18 +213,18 @@ is( as('other', q{
 		SET ROLE app; SELECT idem_result('plain', 'c') IS NULL}),
 	'claimed claimed {m,mine,x} 1 t', 'editing the list of claims changes no other record');
 
-# idem_claim() is the one function that runs under the caller's search_path.
+# Only the fast paths of a claim, its completion and its commit run under the caller's search_path.
 is( as('NONE', q{SELECT proname FROM pg_proc WHERE pronamespace = '"My inbox"'::regnamespace
 		AND (prosecdef OR proname ~ '^idem' AND prosqlbody IS NULL)
-		AND 'search_path=pg_catalog, pg_temp' = ANY (proconfig) IS NOT TRUE}),
-	'idem_claim', 'the others set their own');
-is(as('app', <<'SQL'), 'claimed duplicate 22023', 'objects that shadow pg_catalog are not used');
+		AND 'search_path=pg_catalog, pg_temp' = ANY (proconfig) IS NOT TRUE ORDER BY 1}),
+	'_idem_check_claim idem_claim idem_complete', 'the others set their own');
+is(as('app', <<'SQL'), 'claimed duplicate claimed t claimed claimed t 22023', 'objects that shadow pg_catalog are not used');
 SET search_path = pg_catalog;
 SELECT format('CREATE FUNCTION own.%I(%s) RETURNS %s LANGUAGE plpgsql AS %L', proname,
 			  replace(oidvectortypes(proargtypes), '"any"', 'anyelement'), prorettype::regtype, 'BEGIN RAISE ''shadow''; END')
 FROM pg_proc WHERE proname IN ('now', 'clock_timestamp', 'octet_length', 'current_setting', 'set_config',
 	'pg_typeof', 'pg_has_role', 'texteq', 'textne', 'textcat', 'oideq', 'int4lt', 'int4gt', 'int4le', 'int4ge',
-	'elem_contained_by_range') \gexec
+	'elem_contained_by_range', 'split_part', 'concat', 'booleq') \gexec
 SELECT format('CREATE OPERATOR own.%s (LEFTARG = %s, RIGHTARG = %s, FUNCTION = own.%s)',
 			  oprname, oprleft::regtype, oprright::regtype, oprcode)
 FROM pg_operator WHERE oprcode::text IN (SELECT proname FROM pg_proc WHERE pronamespace = 'own'::regnamespace) \gexec
@@ -232,6 +232,9 @@ SET search_path = own, pg_catalog;
 CREATE TEMP TABLE idem_record (); CREATE TEMP TABLE idem_consumer (); CREATE TEMP TABLE text ();
 SELECT "My inbox".idem_claim('shadow', 'c', 'f');
 SELECT "My inbox".idem_claim('shadow', 'c', 'f');
+BEGIN; SELECT "My inbox".idem_claim('completed', 'c'); SELECT "My inbox".idem_complete(); COMMIT;
+BEGIN; SELECT "My inbox".idem_claim('open', 'c'); COMMIT;
+BEGIN; SELECT "My inbox".idem_claim('by id', 'c'); SELECT "My inbox".idem_complete('by id', 'c'); COMMIT;
 SELECT "My inbox".idem_claim('shadow', 'c', '');
 SQL
 is(as('app', <<'SQL'), '42804', "a cast of the caller's own is not run");
