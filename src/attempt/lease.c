@@ -36,7 +36,7 @@ idem_extend(PG_FUNCTION_ARGS)
 	bool		extended = false;
 
 	idem_call_start(&call, "idem_extend()", fcinfo, 0, 1, true);
-	lease = idem_interval_arg(fcinfo, 2, "lease", 0);
+	lease = idem_interval_arg(fcinfo, 2, "lease");
 	do
 	{
 		idem_call_find_to_change(&call, &consumer, &record);
@@ -100,7 +100,7 @@ idem_takeover(PG_FUNCTION_ARGS)
 	int32		attempt = 0;
 
 	idem_call_start(&call, "idem_takeover()", fcinfo, 0, 1, true);
-	lease = idem_interval_arg(fcinfo, 2, "lease", 0);
+	lease = idem_interval_arg(fcinfo, 2, "lease");
 	for (;;)
 	{
 		IdemConsumer consumer;

@@ -96,7 +96,7 @@ idem_takeover_next(PG_FUNCTION_ARGS)
 				 errmsg("how_many must be positive"),
 				 errdetail("It is %d.", how_many),
 				 errhint("Leave it out to take over one message.")));
-	lease = idem_interval_arg(fcinfo, 2, "lease", 0);
+	lease = idem_interval_arg(fcinfo, 2, "lease");
 
 	if (idem_consumer_find(call.consumer_name, &consumer))
 	{

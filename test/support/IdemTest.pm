@@ -139,17 +139,6 @@ sub reload
 	return;
 }
 
-# write_retention NODE, VALUE: sets idem_inbox.retention in postgresql.conf, or removes it if
-# the value is undefined.  It does not reload.
-sub write_retention
-{
-	my ($node, $value) = @_;
-
-	$node->adjust_conf('postgresql.conf', 'idem_inbox.retention', undef);
-	$node->append_conf('postgresql.conf', "idem_inbox.retention = '$value'") if defined $value;
-	return;
-}
-
 # create_maintenance_loop NODE: the procedures of maintain.sql.
 sub create_maintenance_loop
 {
