@@ -57,8 +57,8 @@ my %cases = (
 		[ 'a whole history', $packed, "$update SELECT packed_records FROM idem_ring; $copy" => qr/\A1600\nduplicate\z/ ],
 		[ 'a lost segment', "$packed $lose_segment DO \$\$ BEGIN ASSERT (SELECT packed_records FROM idem_ring) = 800; END \$\$",
 			$update => qr/WARNING:  a segment .* is missing.*idem_accept_load/s,
-			$copy => qr/ERROR: .*segment \d+ is missing/s,
-			"SELECT idem_maintain(); $copy" => qr/ERROR: .*segment \d+ is missing/s,
+			$copy => qr/ERROR: .*"idem_history_segment" is incomplete/s,
+			"SELECT idem_maintain(); $copy" => qr/ERROR: .*"idem_history_segment" is incomplete/s,
 			"SELECT idem_accept_load(); $copy" => qr/\At\nclaimed\z/ ] ]);
 my @cases = @{ $cases{ $ENV{RELEASE_VERSION} } };
 
