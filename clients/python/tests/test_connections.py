@@ -140,7 +140,7 @@ def test_takes_pause_while_the_standby_is_away(rig, world, no_loops):
     """A take whose COMMIT is cancelled has still counted a try."""
     def count_taken():
         with time_limit(rig, 0.3), pytest.raises(TimeoutError):
-            run_blocking(letters.take(1, most_unreported=0))
+            run_blocking(letters.take(1, 60, most_unreported=0))
         return 5 - world.value("SELECT count(*) FROM idem_letter JOIN idem_consumer"
                                " USING (consumer_id) WHERE name = $consumer AND due_at <= now()")
 
@@ -149,7 +149,7 @@ def test_takes_pause_while_the_standby_is_away(rig, world, no_loops):
     with standby_away(world):
         wait_until(count_taken)
         assert [count_taken() for _ in range(3)] == [1] * 3
-    assert len(run_blocking(letters.take(5, most_unreported=0))) == 4
+    assert len(run_blocking(letters.take(5, 1, most_unreported=0))) == 4
 
 
 def test_a_wait_that_times_out_costs_an_async_pool_no_connection(no_loops):

@@ -98,3 +98,38 @@ def test_a_pool_may_open_after_the_fork(fork):
     done = fork(f"{CLOSED_POOL}; inbox = Inbox(pool, 'c')", f"pool.open(); {PROCESS_TWICE}")
     assert done.stdout == "['claimed', 'duplicate']\n"
     assert "after the fork" not in done.stderr
+
+
+USED = {
+    "connection": "database = psycopg.connect()",
+    "pool": "database = psycopg_pool.ConnectionPool('', min_size=1, open=True)",
+    "sqlalchemy": """if True:
+        import sqlalchemy.orm
+        from idem_inbox.sqlalchemy import Inbox
+        driver = "psycopg2" if sqlalchemy.__version__ < "2" else "psycopg"
+        engine = sqlalchemy.create_engine(f"postgresql+{driver}://")
+        database = sqlalchemy.orm.sessionmaker(engine)""",
+    "django": """if True:
+        from django.conf import settings
+        from idem_inbox.django import Inbox
+        settings.configure(DATABASES={(database := "default"): {
+            "ENGINE": "django.db.backends.postgresql", "NAME": os.environ["PGDATABASE"]}})""",
+}
+
+
+def process(key):
+    return f"print(Inbox(database, 'c').process(Message('{key}'), nothing).outcome)"
+
+
+@pytest.mark.parametrize("database", USED)
+def test_a_connection_that_the_parent_has_used_is_refused(fork, database):
+    done = fork(f"{USED[database]}\n{process('a')}", process("b"), f"{process('b')}; os._exit(0)")
+    before, child, after = done.stdout.splitlines()
+    assert (before, after) == ("claimed", "claimed")
+    assert child.startswith("UsageError") and "connect after the fork" in child
+
+
+def test_a_child_that_connects_after_the_fork_is_accepted(fork):
+    done = fork(f"{USED['connection']}; {process('a')}",
+                f"inherited = database; {USED['connection']}; {process('b')}")
+    assert done.stdout == "claimed\nclaimed\n"

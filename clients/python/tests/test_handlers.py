@@ -121,7 +121,7 @@ def test_a_hung_letter_stops_neither_sweeps_nor_retries(world, monkeypatch, capl
     with ThreadPoolExecutor() as threads:
         threads.submit(inbox.run_due, handler)
         assert hanging.wait(60)
-        world.execute("SELECT idem_claim('a', $consumer), idem_send('out', 'swept')")
+        world.execute("SELECT idem_claim('a', $consumer), idem_send('out', 'swept'), idem_finish()")
         world.execute("SELECT idem_fail('b', $consumer, 'x', 'x'),"
                       " idem_replay($consumer, ARRAY['b'])")
         monkeypatch.setattr("idem_inbox.inbox.calls.SWEEP_AFTER", 0)

@@ -13,7 +13,7 @@ from idem_inbox.psycopg import install
 LEVELS = ["read committed", "repeatable read", "serializable"]
 VERSION = re.search(r"file_version CONSTANT \S+ := '(.+)'", install_sql())[1]
 OLDER = "1.3.99"
-NEWER = "1.100.0"
+NEWER = "100.0.0"
 
 
 def script_of(version, schema):
@@ -58,7 +58,8 @@ class Database:
     def assert_works(self, schema, version=VERSION):
         assert self.value("SELECT count(*) FROM pg_proc WHERE proname = 'idem_version'") == 1
         assert self.value(f"SELECT {schema}.idem_version()") == version
-        assert self.value(f"SELECT {schema}.idem_claim(gen_random_uuid(), 'c')") == "claimed"
+        assert self.value(f"SELECT {schema}.idem_claim(gen_random_uuid(), 'c'),"
+                          f" {schema}.idem_finish()") == "claimed"
 
 
 @pytest.fixture

@@ -163,3 +163,37 @@ def test_run_due_logs_its_errors(make, caplog):
     assert "schema=" in caplog.records[-1].getMessage()
     with pytest.raises(UsageError):
         make().run_due(None)
+
+
+@pytest.mark.parametrize("payload, body", [
+    (r'"\\000\\\\n\\377"', b"\0\\n\xff"), (r'"C:\\new"', rb"C:\new"), ('"é"', "é".encode()),
+    ('{"a": 1}', b'{"a": 1}')])
+def test_any_stored_payload_becomes_a_body(make, world, payload, body):
+    world.execute("SELECT idem_dead('a', $consumer, 'failed', %s::jsonb)", payload)
+    assert [message.body for message in retried(make(), world)] == [body]
+
+
+def test_a_retry_is_counted_and_postponed_as_under_a_runner(make, world):
+    def handler(_tx, message):
+        numbers.append(message.try_number)
+        raise RetryLater(after=7200)
+
+    inbox, numbers = make(), []
+    world.execute("SELECT idem_receive('a', $consumer, 'x')")
+    for seconds in 0, 7000, 300:
+        world.execute("SELECT idem_age(%s)", datetime.timedelta(seconds=seconds))
+        inbox.retry_due(handler)
+    assert numbers == [1, 2]
+
+
+def test_a_letter_whose_tries_never_end_is_parked(make, world, caplog):
+    inbox, tries = make(), 0
+    world.execute("SELECT idem_receive('a', $consumer, 'x')")
+    for _ in range(8):
+        try:
+            inbox.retry_due(failing(SystemExit()))
+        except SystemExit:
+            tries += 1
+        world.execute("SELECT idem_age('20 min')")
+    assert (tries, [again for again, _ in world.letters().values()]) == (5, [False])
+    assert "may have killed a process" in caplog.text

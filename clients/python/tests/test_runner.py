@@ -7,8 +7,7 @@ import django.db
 import pytest
 
 from callbacks import nothing, raising, wait_until
-from drivers import resolved
-from idem_inbox import InvalidMessage, Message, RunnerStopped, Properties
+from idem_inbox import InvalidMessage, Message, RunnerStopped
 from idem_inbox.database.settings import ServerLimits
 from relay import Relay
 from runners import POOL_SIZE, RIGS, Atomic, Sessions
@@ -69,14 +68,12 @@ def test_a_transaction_that_cannot_commit_is_noticed(rig, world):
 
     rig.start(world.consumer, recording(rig, misbehave))
     bodies = {"swallows": "SELECT 1 / 0", "rolls back": "ROLLBACK", "chains": "ROLLBACK AND CHAIN",
-              "begins": "ROLLBACK;BEGIN;INSERT INTO effect VALUES ('half')"}
+              "begins": "ROLLBACK;BEGIN;INSERT INTO effect VALUES ('half')", "commits": "COMMIT"}
     if isinstance(rig, Atomic):
         bodies["flag"] = "SELECT"
     for name, body in bodies.items():
         rig.handle(Message(name, body))
     assert (world.effects(), world.letters().keys()) == ([], bodies.keys())
-    rig.handle(Message("commits", "COMMIT"))
-    assert world.effects() == ["commits"] and "COMMIT" in world.dead()
 
 
 @pytest.mark.parametrize("rig", [name for name in RIGS if "pgbouncer" in name], indirect=True)
@@ -131,7 +128,10 @@ def test_a_failing_hook_changes_nothing(rig, world):
 
 @pytest.mark.parametrize("rig", [name for name in RIGS if "asyncpg" not in name], indirect=True)
 def test_the_round_trips_of_a_healthy_message(rig, world, monkeypatch):
-    """The claim, the work and COMMIT. An ORM sends BEGIN by itself."""
+    """The claim, the work, idem_finish() and COMMIT.
+
+    An ORM sends BEGIN by itself, and under SQLAlchemy the server confirms the commit.
+    """
     monkeypatch.setattr("idem_inbox.runtime.interface.Activities.spawn", lambda *_: None)
     relay = Relay("127.0.0.1", int(require_pooler()))
     rig = type(rig)(rig.edition, **relay.address)
@@ -142,7 +142,7 @@ def test_the_round_trips_of_a_healthy_message(rig, world, monkeypatch):
             before = relay.count_round_trips()
             rig.handle(Message(number, "x"))
             counts.append(relay.count_round_trips() - before)
-    expected = 4 if isinstance(rig, Sessions | Atomic) else 3
+    expected = 6 if isinstance(rig, Sessions) else 5 if isinstance(rig, Atomic) else 4
     assert counts[10:] == [expected] * 10  # once the pool has connected
 
 

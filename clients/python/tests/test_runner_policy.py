@@ -160,4 +160,4 @@ def test_a_prepared_claim_is_sent_with_begin(world, monkeypatch, tmp_path):
             used[-1].trace(trace.fileno())
             runner.handle(Message("traced", "x"))
             used[-1].untrace()
-    assert path.read_text().count("ReadyForQuery") == 2 and "idem_claim(" not in path.read_text()
+    assert path.read_text().count("ReadyForQuery") == 3 and "idem_claim(" not in path.read_text()

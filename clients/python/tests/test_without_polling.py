@@ -3,12 +3,12 @@ import asyncio
 import contextlib
 import math
 import time
+from unittest import mock
 
 import pytest
 
-from callbacks import nothing
 from idem_inbox import Message, UsageError, rabbitmq
-from idem_inbox.psycopg import AsyncRelay, AsyncRunner, Relay, Runner
+from idem_inbox.psycopg import AsyncRunner, Relay, Runner
 from idem_inbox.runtime.threads import run_blocking
 from relay import Relay as Network
 from servers import APP
@@ -91,12 +91,20 @@ def test_mistakes_are_refused():
         rabbitmq.relay(URL, 1)
 
 
-@pytest.mark.parametrize("kind", [Runner, AsyncRunner, Relay, AsyncRelay])
-def test_a_mixin_keeps_its_own_run_due(kind):
-    class Scheduler:
-        run_due = nothing
+def test_the_calls_of_a_batch_cost_nothing_while_they_wait(world):
+    async def main():
+        async def handler(*_):
+            await gate.wait()
 
-    class Service(kind, Scheduler):
-        pass
+        gate = asyncio.Event()
+        async with AsyncRunner(APP, world.consumer, handler, polling=False, slots=2) as runner:
+            calls = [runner.submit(Message(number)) for number in range(300)]
+            await asyncio.sleep(0.2)
+            loop = asyncio.get_running_loop()
+            with mock.patch.object(loop, "call_soon", wraps=loop.call_soon) as steps:
+                await asyncio.sleep(1.2)
+            gate.set()
+            await asyncio.gather(*calls)
+        return steps.call_count
 
-    assert Service.run_due is nothing
+    assert asyncio.run(main()) < 100

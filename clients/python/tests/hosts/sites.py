@@ -99,7 +99,7 @@ class Site:
             holds_handler.execute("LOCK TABLE reservation")
             deliver("second")
             wait_until(lambda: self._waits_for(holds_handler))
-            holds_request.execute("SELECT idem_claim('request', 'hooks')")
+            holds_request.execute("SELECT idem_claim('request', 'hooks'), idem_finish()")
             request = thread.submit(self.post_hook, "request")
             wait_until(lambda: self._waits_for(holds_request))
 

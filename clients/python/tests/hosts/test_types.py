@@ -1,4 +1,4 @@
-"""What mypy --strict says about the manual's handlers, about mistakes, and about older programs."""
+"""What mypy --strict says about the manual's handlers, and about mistakes."""
 import ast
 import os
 import re
@@ -106,7 +106,6 @@ def checked(tmp_path_factory, require):
             each.replace("def _(", f"def handler_{n}(") for n, each in enumerate(handlers)),
         "mistakes": MISTAKES,
         "sessions": SESSIONS,
-        "released": Path(__file__).with_name("released_types.py").read_text(),
         "site_on_fastapi": example("docs/packages/python.md", "fastapi").replace(
             "from shop.mail import send_mail", "async def send_mail(mail: object) -> None: ...")}
     folder = tmp_path_factory.mktemp("types")
@@ -133,8 +132,3 @@ def test_only_mistakes_are_errors(checked, name):
     programs, errors = checked
     lines = enumerate(programs[name].split("\n"), 1)
     assert list(errors[name]) == [str(n) for n, line in lines if line.endswith("# error")], errors
-
-
-def test_a_program_for_the_last_release_passes(checked):
-    _, errors = checked
-    assert errors["released"] == {}

@@ -5,7 +5,7 @@ from harness.runner import Runner
 from harness.world import World
 
 # Their packages cannot see the answer to COMMIT.
-RUNNERS = ["node"]
+RUNNERS = ["node", "sqlalchemy", "sqlalchemy-async", "asyncpg"]
 CONTENT = {"body": "", "headers": {}, "redelivered": False}
 
 

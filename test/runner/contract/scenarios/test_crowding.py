@@ -1,5 +1,4 @@
 """An effect whose slow failures fill the slots, while its other calls succeed."""
-import json
 import time
 
 from harness import Gate, Mailer, Raise, eventually, expect, finish, scenario

@@ -4,7 +4,7 @@ import time
 from itertools import pairwise
 
 from harness import (
-    Gate, Mailer, Raise, StepFailed, eventually, expect, finish, require, scenario, wait_until,
+    Gate, Mailer, Raise, eventually, expect, finish, require, scenario, wait_until,
 )
 
 FAILING_SECONDS = 5  # Failures that have taken this long make a destination count as failing.

@@ -5,8 +5,8 @@ import time
 import uuid
 
 from harness import (
-    SHORT_LIMIT, Gate, Mailer, Raise, StepFailed, eventually, expect, expect_to_wait, finish,
-    names_option, require, scenario, wait_until,
+    SHORT_LIMIT, Gate, Mailer, Raise, eventually, expect, expect_to_wait, finish,
+    require, scenario, wait_until,
 )
 
 

@@ -1,5 +1,4 @@
 """The property id_name, from which an outgoing id and an effect's key are derived."""
-from contextlib import suppress
 from uuid import UUID
 
 from harness import Mailer, StepFailed, eventually, expect, names_option, require, scenario

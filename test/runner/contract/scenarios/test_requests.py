@@ -84,7 +84,8 @@ def test_relays_get_past_bad_messages_and_outages(world):
     world.server.crash()
     eventually(first.status, "waiting_for_database")
     world.server.start()
-    world.sql("SELECT idem_claim('by SQL', 'orders'); SELECT idem_send('out', 'by SQL'), idem_finish()")
+    world.sql("SELECT idem_claim('by SQL', 'orders');"
+              " SELECT idem_send('out', 'by SQL'), idem_finish()")
     wait_until(lambda: "by SQL" in texts(first))
     eventually(lambda: (first.status(), second.status()), ("ready", "stopped"))
 

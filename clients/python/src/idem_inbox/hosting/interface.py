@@ -13,10 +13,7 @@ class Hosted:
     """What a host and a source use. None of it blocks, and any thread may call it."""
 
     _lifecycle: Service
-
-    @property
-    def publish_timeout(self) -> float:
-        return self._lifecycle.destinations.timeout
+    publish_timeout: float
 
     def status(self) -> Status:
         """For a probe. It does not ask the database."""

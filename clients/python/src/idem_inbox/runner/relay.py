@@ -55,7 +55,7 @@ class AnyRelay(Hosted, Generic[Db], metaclass=ABCMeta):
             raise UsageError("publish must be callable")
         if inspect.iscoroutinefunction(publish) and not driver.runtime.is_async:
             raise UsageError("a callback defined with async def needs an AsyncRelay")
-        self.sender = sender
+        self.sender, self.publish_timeout = sender, publish_timeout
         self._lifecycle = self._lifecycle_class(
             driver, ForkWatch(database), Consumer(sender, schema, "none"), options, is_relay=True,
             connections=min(CONNECTIONS, driver.pool_size or CONNECTIONS), slots=MOST_SERIAL)
