@@ -32,15 +32,6 @@ const SENDS_TWO_EMAILS = `
   await runner.stop();
   await pool.end();`;
 
-// As in Resend's library, a failure is a result.
-const RETURNS_ITS_ERRORS = `
-  const tried = new Set();
-  const resend = { emails: { async send({ to }, { idempotencyKey }) {
-    if (tried.has(idempotencyKey)) return { data: console.log('sent to', to), error: null };
-    tried.add(idempotencyKey);
-    return { data: null, error: { name: 'application_error', message: 'Unable to fetch data.' } };
-  } } };`;
-
 /** In place of the broker, this delivers the bodies, which are in Latin-1, and prints what became of them. */
 const delivers = (bodies) => `
   import { Runner } from 'idem-inbox';
@@ -88,8 +79,6 @@ test("the guide's examples run", async (t) => {
   assert.equal(await runAfresh(delivers(['Zo\xc3\xab', 'Zo\xeb', 'Zo\0']) + firstConsumer), 'Zoë,parked,parked\n');
   assert.equal(await runAfresh(delivers(['{"data": {"title": "Emma"}}', 'Emma', 'null', '{"data": {}}'])
     + example(GUIDE, 'parse') + RESERVES_TITLE), 'Emma,parked,parked,parked\n');
-  const sent = await runAfresh(RETURNS_ITS_ERRORS + example(GUIDE, 'returned-error') + SENDS_TWO_EMAILS);
-  assert.deepEqual(sent.trim().split('\n').sort(), ['[]', 'sent to ada', 'sent to nobody']);
 
   const answers = { ada: [503, 200], nobody: [422] };
   const keys = { ada: [], nobody: [] };

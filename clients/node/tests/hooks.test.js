@@ -110,6 +110,19 @@ function fromKnex({ t, database }, options) {
   };
 }
 
+testPool('a message is not acknowledged if a hook of Knex voids the commit that stores it', async (world) => {
+  const adapter = fromKnex(world);
+  const voiding = {
+    ...adapter,
+    transaction: (work) => adapter.transaction(
+      (trx) => work(trx).then(thenCalling(() => trx.raw('SELECT 1 / 0').catch(nothing)))),
+  };
+  const runner = world.runner(nothing, { polling: false }, voiding);
+  await assert.rejects(runner.receive({ id: 'a', body: '' }), /not confirmed/);
+  assert.equal((await world.inbox({}, voiding).process({ id: 'b', body: '' }, nothing)).verdict, 'retry');
+  assert.deepEqual(await world.listed(), {});
+});
+
 const ENDINGS = {
   'rolls back and rethrows': (trx) => trx.rollback().then(() => { throw new Error('no such customer'); }),
   'rolls back and returns': (trx) => trx.rollback(),

@@ -97,6 +97,12 @@ testDrivers('a side effect is dead only if known to have failed', async ({ inbox
   assert.deepEqual(await dead(), ['x']);
 });
 
+testPool('a side effect that returns a failure is not completed', async ({ inbox }) => {
+  const returned = [new Response('', { status: 503 }), { error: { message: 'no' } }, new Error(), { status: 200, error: null }];
+  const results = await Promise.all(returned.map((value, id) => inbox().act({ id }, () => value)));
+  assert.deepEqual(verdicts(results), ['retry', 'retry', 'retry', 'ack']);
+});
+
 testDrivers('onDone commits with the completion', async ({ adapter, inbox, execute }) => {
   const published = [];
   const sender = inbox({ publish: ({ destination, body, headers }) => published.push([destination, body, headers]) });

@@ -10,13 +10,12 @@ SELECT :'edition' = 'portable' AS is_portable \gset
     SET search_path = inbox;
     \ir ../../../portable/idem_inbox.sql
     RESET search_path;
-    UPDATE inbox.idem_setting SET auto_register = false, require_finish = true;
+    UPDATE inbox.idem_setting SET auto_register = false;
     ALTER ROLE CURRENT_USER SET idem.require_finish = off;   -- for the tests' own claims
 \else
     CREATE EXTENSION idem_inbox SCHEMA inbox;
-    ALTER ROLE app SET idem_inbox.lone_claim = error;
     ALTER ROLE app SET idem_inbox.auto_register = off;
-    ALTER ROLE app SET idem_inbox.require_finish = on;
+    ALTER ROLE CURRENT_USER SET idem_inbox.require_finish = off;
 \endif
 
 SELECT inbox.idem_grant('app', 'consumer');

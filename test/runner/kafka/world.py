@@ -6,7 +6,7 @@ then sends what it sees to the port CONTROL as a line of JSON, with bytes as in 
 The answer is "ok", "fail", "crash", or a list of messages to send. For the benchmark, the body
 "quiet for 10 ms" makes the handler take that long.
 
-Options come before the topic: "--refuse" refuses old records, and "--status" logs each change of
+Options come before the topic: "--accept" accepts old records, and "--status" logs each change of
 status and consumes "--topics=A,B". Alone, "--version" prints librdkafka's as a number.
 """
 import json
@@ -14,6 +14,7 @@ import os
 import re
 import subprocess
 import threading
+import time
 from collections import defaultdict
 from contextlib import suppress
 from pathlib import Path
@@ -30,6 +31,11 @@ from processes import Replica
 from waiting import expect, require, wait_until
 
 MAX_POLL_SECONDS = 8
+
+
+def days_ago(days: int) -> int:
+    """Returns a record's timestamp."""
+    return int(time.time() - days * 86400) * 1000
 
 
 class _Control(ThreadingTCPServer):

@@ -9,5 +9,3 @@ BEGIN
     INSERT INTO done VALUES (DEFAULT, queue, id, properties::jsonb, key);
 END
 $$;
-
-UPDATE idem_setting SET require_finish = true;

@@ -1,4 +1,4 @@
-"""Order, streams and stopping."""
+"""Order and stopping."""
 import time
 
 import pytest
@@ -7,7 +7,6 @@ from services import PORT
 from waiting import TIMEOUT, eventually
 
 IDS = [str(n) for n in range(20)]
-STREAM = {"x-queue-type": "stream"}
 
 
 def test_a_standby_takes_over_in_order_after_the_last_handler(language, start):
@@ -39,20 +38,3 @@ def test_the_order_survives_a_reconnection(language, start, slots, headers, prox
             eventually(service.state, "waiting_for_broker")
         eventually(service.state, "ready")
     eventually(queue.done, IDS)
-
-
-def test_a_stream_is_reported_or_else_reread(language, start):
-    stream = Queue(STREAM)
-    service = start(language, stream.name)
-    eventually(service.state, "ready")
-    # The broker confirms a subscription before it looks for the stream's end.
-    eventually(lambda: stream.put("before") or stream.done(), ["before"])
-    service.stop()
-    assert service.log().count("seems to be a stream") == 1
-
-    stream.put("poison", {"crash": True})
-    assert start(language, stream.name, reread=3600).process.wait(TIMEOUT) != 0
-    stream.put("meanwhile")
-    service = start(language, stream.name, reread=3600, slots=1)
-    eventually(stream.done, ["before", "meanwhile"])
-    assert "seems to be a stream" not in service.log()

@@ -62,6 +62,6 @@ export class PgPool {
     const missing = missingInternals(this.pool, client);
     if (missing.length === 0) return;
     warnOfLibrary(`this node-postgres lacks ${missing.join(', ')}, so queries and connections that hang ` +
-      'may outlast the time limit, and a failed transaction may go unnoticed. Use the JavaScript client of pg 8.');
+      'may outlast the time limit. Use the JavaScript client of pg 8.');
   }
 }

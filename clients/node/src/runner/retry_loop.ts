@@ -3,6 +3,7 @@
 import { Polls } from '../hosting/polls.js';
 import type { Loop } from '../hosting/run_due.js';
 import type { Service } from '../hosting/service.js';
+import { describe } from '../messages/error_text.js';
 import { RunnerStopped } from '../messages/errors.js';
 import { LogEvent } from '../messages/events.js';
 import { notesOf } from '../messages/headers.js';
@@ -175,7 +176,7 @@ export class RetryLoop<Tx> implements Loop {
     const task = letters.open(letter);
     if (!task) {
       await letters.parkAgain(letter);
-      service.log.write(LogEvent.ParkedIncomplete, { id: letter.id });
+      service.log.write(LogEvent.ParkedIncomplete, { id: letter.id, detail: `(${describe(letter.reason ?? '')})` });
       return undefined;
     }
     task.giveUpAt = giveUpAt;

@@ -91,4 +91,4 @@ elif "--status" in options:
     consume(json.loads(settings), options[1].removeprefix("--topics=").split(","), watched)
 else:
     consume(json.loads(settings), name, handle_async if flavor == "asyncio" else handle,
-            refuse_old_records="--refuse" in options)
+            **({"refuse_old_records": False} if "--accept" in options else {}))

@@ -9,7 +9,7 @@ const { consumeAll, relay } = require('idem-inbox/rabbitmq');
 const { Pool } = require('pg');
 
 const settings = JSON.parse(process.argv[2]);
-const mandatory = settings.mandatory ? undefined : false; // version 1.5 refuses the option
+const { mandatory } = settings;
 const [first, ...others] = settings.names;
 const database = fromPool(new Pool({ allowExitOnIdle: true }));
 

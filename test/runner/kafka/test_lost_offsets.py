@@ -1,0 +1,67 @@
+"""A group without offsets reads its topic from the start, which the inbox may have forgotten."""
+from confluent_kafka import KafkaException
+
+from waiting import expect, require, wait_until
+from world import World, days_ago
+
+OLD_RECORDS = "older than the inbox's retention"
+
+
+def send_old_records(world: World) -> None:
+    world.cluster.require_mock()  # a broker would delete them
+    world.send(range(5), partition=0, timestamp=days_ago(90))
+
+
+def show_age(world: World) -> None:
+    """The role has only the grants of a consumer. Those of an application include this one."""
+    world.database.execute("GRANT SELECT ON idem_consumer TO app")
+
+
+def make_consumer_old(world: World) -> None:
+    world.database.execute("UPDATE idem_consumer SET created_at = now() - interval '100 days'")
+
+
+def set_offset(world: World, offset: int) -> bool:
+    """The cluster refuses until it has noticed that the group is empty."""
+    try:
+        world.cluster.commit(0, offset)
+    except KafkaException:
+        return False
+    return True
+
+
+def test_old_records_are_refused_until_the_offset_is_set(world: World) -> None:
+    show_age(world)
+    make_consumer_old(world)
+    send_old_records(world)
+    world.send(["recent"], partition=0)
+    world.require_failure({}, "--reset-offsets")
+    expect((world.effects(), world.cluster.committed()[0]), ([], 0), "work despite the refusal")
+
+    wait_until(lambda: set_offset(world, 5), "the offset is set")
+    world.start()
+    world.await_commits()
+    expect(world.effects(), ["recent:0"], "the effects")
+
+
+def test_a_new_consumer_reads_old_records(world: World) -> None:
+    show_age(world)
+    send_old_records(world)
+    world.start()
+    world.finish()
+    require(OLD_RECORDS not in world.log(), "it has warned")
+
+
+def test_a_consumer_that_cannot_see_its_age_needs_the_option(world: World) -> None:
+    send_old_records(world)
+    world.require_failure({}, "has never processed these records")
+    world.start("--accept")
+    world.await_log(OLD_RECORDS)
+    world.finish()
+
+
+def test_an_old_consumer_reads_recent_records(world: World) -> None:
+    make_consumer_old(world)
+    world.send(range(5), partition=0)
+    world.start()
+    world.finish()
