@@ -1,7 +1,5 @@
 """A group without offsets reads its topic from the start, which the inbox may have forgotten."""
-from confluent_kafka import KafkaException
-
-from waiting import expect, require, wait_until
+from waiting import expect, require
 from world import World, days_ago
 
 OLD_RECORDS = "older than the inbox's retention"
@@ -21,24 +19,20 @@ def make_consumer_old(world: World) -> None:
     world.database.execute("UPDATE idem_consumer SET created_at = now() - interval '100 days'")
 
 
-def set_offset(world: World, offset: int) -> bool:
-    """The cluster refuses until it has noticed that the group is empty."""
-    try:
-        world.cluster.commit(0, offset)
-    except KafkaException:
-        return False
-    return True
-
-
-def test_old_records_are_refused_until_the_offset_is_set(world: World) -> None:
+def test_old_records_are_refused(world: World) -> None:
     show_age(world)
     make_consumer_old(world)
     send_old_records(world)
-    world.send(["recent"], partition=0)
     world.require_failure({}, "--reset-offsets")
     expect((world.effects(), world.cluster.committed()[0]), ([], 0), "work despite the refusal")
 
-    wait_until(lambda: set_offset(world, 5), "the offset is set")
+
+def test_setting_the_offset_gets_past_old_records(world: World) -> None:
+    """The mock takes an outsider's commit only before the group has had a member."""
+    make_consumer_old(world)
+    send_old_records(world)
+    world.send(["recent"], partition=0)
+    world.cluster.commit(0, 5)
     world.start()
     world.await_commits()
     expect(world.effects(), ["recent:0"], "the effects")
