@@ -9,6 +9,8 @@ class LostClaim(RuntimeError):
 
 def once(message_id: str, consumer: str, work: Callable[[], object],
          using: str = "default") -> bool:
+    if isinstance(message_id, float):
+        raise TypeError("a float is no message id, because it may have been rounded")
     db = connections[using]
     if not (transaction.get_autocommit(using) or db.in_atomic_block):
         raise RuntimeError("autocommit is off, so atomic() would not commit")

@@ -126,7 +126,6 @@ def psql(script):
 
 
 def java(shop):
-    """Debian lacks Spring Boot and Spring Kafka, so the block "listener" is left out."""
     block = blocks_of("java")
     sources = {"Once.java": block("once"), "Inventory.java": block("call"),
                "InventoryTest.java": block("test")}
@@ -194,15 +193,13 @@ def ruby(shop):
     """Rails builds a database for its tests, so the role that has installed the inbox runs them."""
     block, root = blocks_of("ruby"), shop.directory
     shutil.copytree(TOP / "test/examples/schema-tools/rails_app", root, dirs_exist_ok=True)
-    files = by_first_line(*map(block, ["rails-inbox-schema", "rails-migration", "rails-seeds",
+    files = by_first_line(*map(block, ["rails-inbox-schema", "rails-migration",
                                        "rails-model", "maintenance", "test"]))
-    helper = (root / "test/test_helper.rb").read_text()
     if shop.form != "portable":
         files["config/initializers/inbox.rb"] += block("rails-hide-extension")
     save(root, files | {
         "db/inbox.sql": shop.sql,
-        "app/models/stock.rb": 'class Stock < ActiveRecord::Base; self.table_name = "stock"; end',
-        "test/test_helper.rb": helper + block("rails-test-helper")})
+        "app/models/stock.rb": 'class Stock < ActiveRecord::Base; self.table_name = "stock"; end'})
     shop.database.execute(f"ALTER ROLE {shop.owner} CREATEDB")
     rails = ["env", "-u", "DATABASE_URL", "SCHEMA_FORMAT=ruby", "bin/rails"]
     return Application(

@@ -7,7 +7,7 @@ import psycopg
 from settings import EXAMPLES, TOP
 
 # Consumers log in as the checklist's role app. The other programs get its guards from these.
-GUARDS = {"lone_claim": "error", "auto_register": "off", "require_finish": "on"}
+GUARDS = {"auto_register": "off", "require_finish": "on"}
 
 
 class Session(psycopg.Connection):

@@ -154,6 +154,18 @@ def test_a_step_that_keeps_writing_commits_nothing_after_a_failure(database, con
 
 
 @on_both_editions
+def test_a_commit_inside_a_pipeline_is_no_failure(database, connect):
+    async def deliver_twice():
+        async with await connect(autocommit=True) as db:
+            for has_run in True, False:
+                async with db.pipeline():
+                    assert await deliver(db, "a") is has_run
+
+    run(deliver_twice())
+    assert invoices(database) == ["a"]
+
+
+@on_both_editions
 @pytest.mark.parametrize("autocommit", [False, True])
 def test_a_commit_that_the_server_answers_with_rollback_is_a_failure(database, connect, autocommit):
     async def fail_and_deliver():

@@ -34,8 +34,6 @@ test_rails()
     mv inbox.sql db
     example rails-inbox-schema >>$initializer
     example rails-migration >>db/migrate/20240101000000_install_inbox.rb
-    example rails-seeds >>db/seeds.rb
-    example rails-test-helper >>test/test_helper.rb
     example rails-model >>app/models/inbox.rb
     case $1-$2 in
         superuser-ruby | template-ruby) example rails-hide-extension ;;
@@ -46,13 +44,16 @@ test_rails()
 
     expect "the migration runs" ".*" bin/rails db:create db:migrate
     expect "the dump is short" "[0-9]{1,2}" sh -c 'cat db/s[ct]* | grep -c .'
-    expect "the tests pass" ".*6 runs, .* 0 failures, 0 errors.*" env PARALLEL_WORKERS=1 bin/rails test
-    expect "also in parallel" ".*6 runs, .* 0 failures, 0 errors.*" env PARALLEL_WORKERS=2 bin/rails test
+    expect "the tests pass" ".*7 runs, .* 0 failures, 0 errors.*" env PARALLEL_WORKERS=1 bin/rails test
+    expect "also in parallel" ".*7 runs, .* 0 failures, 0 errors.*" env PARALLEL_WORKERS=2 bin/rails test
     if [ "$1" = template ]; then
         expect_no_test_grant
     else
         expect "db:reset runs" ".*" bin/rails db:reset
         expect "and brings the inbox back" inventory sql "SELECT name FROM inbox.idem_consumer"
+        # From Rails 8 on, db:migrate does this on a new database.
+        expect "a new database gets the schema" ".*" bin/rails db:drop db:create db:schema:load db:migrate
+        expect "and the inbox" inventory sql "SELECT name FROM inbox.idem_consumer"
     fi
 }
 

@@ -19,6 +19,7 @@ const owner = new Pool({ database, user: 'shop' });
 const authenticator = new Pool({ database, user: 'authenticator' });
 const server = createServer(serve);
 let losesAnswer = false;
+let hasRoute = true;
 
 // As PostgREST does, this switches to the key's role, and passes the arguments by name.
 async function answerRpc(request, values) {
@@ -48,6 +49,7 @@ async function answerSql({ query, params }) {
 
 async function serve(request, response) {
   const body = await json(request);
+  if (!hasRoute) return void response.writeHead(404).end();
   let answer;
   try {
     answer = await (request.url === '/sql' ? answerSql(body) : answerRpc(request, body));
@@ -142,6 +144,19 @@ for (const client of ['supabase', 'neon']) {
     }), 2);
   });
 
+  test(`${client}: a gateway's empty 404 is thrown`, async (t) => {
+    const { reserve, maintainInbox } = await load(client);
+    hasRoute = false;
+    t.after(() => { hasRoute = true; });
+    await assert.rejects(reserve(`${client}-4`, 'Dune', 2));
+    await assert.rejects(maintainInbox());
+  });
+
+  test(`${client}: a damaged id is refused`, async () => {
+    const { reserve } = await load(client);
+    for (const id of [2 ** 63, 'order-\ufffd', 'order-\ud800']) await assert.rejects(reserve(id, 'Dune', 2), /is damaged/);
+  });
+
   test(`${client}: one run of the job removes more than a batch`, async () => {
     const { maintainInbox } = await load(client);
     await owner.query("SELECT count(inbox.idem_import(gen_random_uuid(), 'inventory')) FROM generate_series(1, 25000)");
@@ -151,11 +166,6 @@ for (const client of ['supabase', 'neon']) {
     assert.equal(await value('SELECT count(*)::int FROM inbox.idem_inbox'), 0);
   });
 }
-
-test('supabase: without throwOnError(), a failure looks like a success', async () => {
-  const { reserve } = await load('supabase', 'careless', (text) => text.replace('.throwOnError()', ''));
-  assert.equal(await reserve('careless', 'Emma', 2), null);
-});
 
 test('supabase: the public key is refused', async () => {
   const { reserve, maintainInbox } = await load('supabase', 'visitor',

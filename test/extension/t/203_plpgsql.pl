@@ -188,6 +188,20 @@ sub test_uuid_argument
 
 	as('shop', 'DROP FUNCTION public.reserve;' . example($page, 'function') =~ s/message_id text/message_id uuid/r);
 	is(join(' ', map { call($api, 'app', reserve($_)) } $id, uc $id), 't f', "$form: a uuid argument ignores case");
+	as('shop', example($page, 'visitors'));
+	is(call($api, 'app', example($page, 'test')), '', "$form: and the page's test works with it");
+	return;
+}
+
+sub test_search_path
+{
+	my ($api) = @_;
+
+	as('shop', q{
+		CREATE FUNCTION same_title(text, varchar) RETURNS bool RETURN lower($1) = lower($2::text);
+		CREATE OPERATOR = (LEFTARG = text, RIGHTARG = varchar, FUNCTION = same_title);
+		DROP FUNCTION public.reserve;} . example($page, 'function') =~ s/book text/book varchar/r);
+	is(call($api, 'app', reserve('other-case', 'DUNE')), 't', "$form: the work finds the application's operators");
 	return;
 }
 
@@ -217,6 +231,7 @@ foreach my $name (qw(starter portable extension))
 	test_visitors($api);
 	test_maintenance($api, $other) if $form ne 'extension';
 	test_uuid_argument($api);
+	test_search_path($api);
 	end_session($_) foreach $api, $other;
 }
 

@@ -25,7 +25,7 @@ module.exports = function serve(own, LostClaim) {
       if (verb === 'stray') failAfter(Number(argument), handle).catch(console.error);
       if (verb === 'return' || verb === 'stray') return;
       if (verb === 'fail') throw new Error('the work fails');
-      answer(await commands[verb](argument, handle, block).then((result) => {
+      answer(await commands[verb](argument === 'rounded' ? 2 ** 63 : argument, handle, block).then((result) => {
         if (verb === 'once') console.error('returned', result);
         return 'ok';
       }, (error) => {

@@ -22,6 +22,7 @@ function serve(array $commands, string $lostClaim, mixed $handle = null): void {
             return;
         }
         $command = $commands[$verb];
+        $argument = $argument === 'rounded' ? 2.0 ** 63 : $argument;
         try {
             fwrite(STDERR, 'returned ' . json_encode($command($argument, $handle, $block)) . "\n");
             echo "ok\n";

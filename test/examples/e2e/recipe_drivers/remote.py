@@ -26,6 +26,7 @@ def serve(commands, lost_claim=(), cancel=None):
                 commands[verb](argument, handle, block)
                 return
             command, answer = commands[verb], "ok"
+            argument = 2.0 ** 63 if argument == "rounded" else argument
             try:
                 print("returned", command(argument, handle, block), file=sys.stderr)
             except Exception as error:

@@ -22,7 +22,7 @@ class Remote
 
       return last(*argument.split(' ', 2)) if verb == 'last'
 
-      puts answer(@commands.fetch(verb.to_sym), argument)
+      puts answer(@commands.fetch(verb.to_sym), argument == 'rounded' ? 2.0**63 : argument)
     end
   end
 

@@ -1,3 +1,5 @@
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.core.simple.JdbcClient;
@@ -23,6 +25,9 @@ public class Shop {
             context.getBean(Inventory.class).reserve("order-1043", "Dune");
         } else if (arguments[0].equals("test")) {
             context.getBean(InventoryTest.class).aMessageTakesEffectOnce();
+            for (String damaged : new String[] {"order-\ufffd", "order-\ud800"}) {
+                assertThrows(IllegalArgumentException.class, () -> context.getBean(Inventory.class).reserve(damaged, "Dune"));
+            }
             System.out.println("1 passed");
         }
     }

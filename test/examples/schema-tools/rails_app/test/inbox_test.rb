@@ -22,6 +22,19 @@ class InboxTest < ActiveSupport::TestCase
     assert_equal %w[claimed duplicate], Array.new(2) { Inbox.once("m", "inventory") { next } }
   end
 
+  test "a nested transaction that rolls back undoes its writes" do
+    value("CREATE TEMP TABLE entry (side text)")
+    Inbox.once("m", "inventory") do
+      Inbox.once("n", "inventory") { value("INSERT INTO entry VALUES ('kept')") }
+      ActiveRecord::Base.transaction do
+        value("INSERT INTO entry VALUES ('undone')")
+        raise ActiveRecord::Rollback
+      end
+    end
+    assert_equal "kept", value("SELECT string_agg(side, ' ') FROM entry")
+    assert_empty ActiveRecord::Base.connection.singleton_methods(false)
+  end
+
   test "an unfinished claim cannot commit" do
     error = assert_raises(ActiveRecord::StatementInvalid) do
       ActiveRecord::Base.transaction { value("SELECT inbox.idem_claim('m', 'inventory')::text") }
