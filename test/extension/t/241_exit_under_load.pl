@@ -1,4 +1,4 @@
-# Runs the blocks of docs/operations/exit.md and docs/start/migration.md while six consumers race for
+# Runs the blocks of docs/operations/exit.md and examples/migration/README.md while six consumers race for
 # messages and maintenance packs: a pilot, the switch, the way back, and the removal of the inbox.
 # Each acknowledged message must have one effect.  The controls skip a step, and must double some.
 #

@@ -119,7 +119,7 @@ sub create_inbox
 
 sub test_imports
 {
-	my ($import) = grep { /^-- step 3\n.*FROM "InboxMessages";/s } map { $_->{text} } blocks_of('docs/start/migration.md');
+	my ($import) = grep { /^-- step 3\n.*FROM "InboxMessages";/s } map { $_->{text} } blocks_of('examples/migration/README.md');
 
 	is(ends('an import', 'app', in_long_transaction($import)), "20\n", 'and records each message');
 	is(ends('the import in batches', 'app', in_psql(step('step 3, in batches'))), "21\n", 'and finds them recorded');
