@@ -79,7 +79,7 @@ COMMENT ON FUNCTION idem_body_text(bytea, jsonb) IS
 COMMENT ON FUNCTION idem_grant(name, text) IS
 'core: for the inbox''s owner, grants a role what an application, consumer, operator, monitor, backup, replication or test suite needs, including USAGE on the schema. An application acts for every consumer';
 COMMENT ON FUNCTION idem_setup(text[], name, bool) IS
-'core: prepares the inbox for one application: grants its role, by default the database''s owner, what a consumer, an operator and a backup need, registers the consumers, and turns on the guards if the inbox is unused or guards is true. Errors: 42501 for another application''s consumer or a right that the caller lacks, 42704 for an unknown role';
+'core: prepares the inbox for one application: grants its role, by default the database''s owner, what a consumer, an operator and a backup need, registers the consumers, and turns off auto_register if the inbox is unused or guards is true. Errors: 42501 for another application''s consumer or a right that the caller lacks, 42704 for an unknown role';
 COMMENT ON FUNCTION idem_set_min_retention(interval) IS
 'core: lengthens the retention to at least this, and lets no call or setting shorten it below that. The minimum only rises, until NULL removes it';
 COMMENT ON FUNCTION idem_reset() IS

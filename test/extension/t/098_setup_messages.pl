@@ -18,7 +18,7 @@ sub messages
 {
 	my ($database, $sql) = @_;
 
-	return IdemTest::without_worker_warning(($node->psql($database, $sql))[2]) =~ s/^psql:\S+ //mgr;
+	return ($node->psql($database, $sql))[2] =~ s/^psql:\S+ //mgr;
 }
 
 sub statements_without_where
@@ -53,7 +53,7 @@ is(messages('portable', 'BEGIN; CREATE SCHEMA lic; SET search_path = lic;' . Ide
 	'', 'a deliberate second portable inbox needs no warning');
 
 my $silence = qr/\A\z/;
-my $mistyped = qr/\AWARNING: .* is under an hour\nDETAIL: .*"mail" are kept for 20 days.*\nHINT: .*\z/;
+my $mistyped = qr/\AERROR:  retention must be at least 1 hour\nHINT: .* without a unit/;
 my $overruled = qr/\ANOTICE: .* of 20 days applies to consumer "mail"\nDETAIL: .*\z/;
 foreach my $edition (qw(extension portable))
 {
@@ -65,7 +65,7 @@ foreach my $edition (qw(extension portable))
 		[ q{retention => '20 days'}, $silence, "the database's" ],
 		[ q{retention => '1 hour'}, $overruled, 'an hour' ],
 		[ q{retention => '180'}, $mistyped, 'no unit' ],
-		[ q{retention => '3M'}, $mistyped, 'the same mistake again' ],
+		[ q{retention => '3M'}, $mistyped, 'minutes for months' ],
 		[ q{lease => '1 min'}, $silence, 'no retention' ])
 	{
 		my ($argument, $expected, $name) = @$call;

@@ -27,7 +27,7 @@ sub messages
 {
 	my ($query) = @_;
 
-	return IdemTest::without_worker_warning(($node->psql($database, $query))[2]);
+	return ($node->psql($database, $query))[2];
 }
 
 sub use_new_database
@@ -68,7 +68,7 @@ use_new_database('owned');
 my $installed = ($node->psql($database, 'CREATE EXTENSION idem_inbox'))[2];
 like($installed, qr/NOTICE:  no background worker.*HINT:  Next, call public.idem_autostart_worker/s,
 	'the installation names the next step if the library is not preloaded');
-is(IdemTest::without_worker_warning($installed), '', 'and warns of nothing');
+is($installed, '', 'and warns of nothing');
 sql(q{SELECT idem_claim('m', 'c'); SET ROLE boss; CREATE TABLE book (id serial)});
 sql("SET ROLE boss; GRANT ALL ON ALL $_ IN SCHEMA public TO anon") foreach qw(TABLES SEQUENCES);
 is(sql(q{SELECT has_table_privilege('anon', 'book', 'DELETE')}),

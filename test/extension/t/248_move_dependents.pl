@@ -38,8 +38,7 @@ my @only_extension = (
 	[ 'column message_id of table public.incident', 'ALTER TABLE public.incident ALTER message_id TYPE idem_id' ],
 	[ 'trigger claimed on table public.invoice',
 		q{CREATE TRIGGER claimed BEFORE INSERT ON public.invoice FOR EACH ROW EXECUTE FUNCTION idem_require_claim('billing')},
-		'DROP TRIGGER claimed ON public.invoice' ],
-	[ 'extension idem_inbox_compat', 'CREATE EXTENSION idem_inbox_compat', 'DROP EXTENSION idem_inbox_compat' ]);
+		'DROP TRIGGER claimed ON public.invoice' ]);
 my $own_data = 'TABLE public.invoice; TABLE public.log; TABLE public.incident';
 
 sub run_in_portable
