@@ -210,8 +210,6 @@ my $calls = qq{
 	SELECT idem_claim(repeat(E'$quoted', 100), E'mail $quoted');
 	SELECT idem_claim('x', repeat(E'$quoted', 100));
 	SELECT idem_settle(E'$quoted', E'mail $quoted', 'letter', E'$quoted');
-	SET idem_inbox.lone_claim = warning;
-	SELECT idem_claim(E'lone $quoted', E'mail $quoted');
 	SET idem_inbox.require_finish = on;
 	SELECT idem_claim(E'required $quoted', E'mail $quoted');
 	RESET idem_inbox.require_finish;

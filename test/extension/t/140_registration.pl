@@ -131,7 +131,7 @@ my $waiter = $node->background_psql('postgres');
 $waiter->query_until(qr/started/,
 	"BEGIN;\n\\echo started\nSELECT idem_claim('m', 'new', max_wait => '1 hour');\n");
 IdemTest::poll($node, q{
-	SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event_type IN ('Extension', 'Lock')});
+	SELECT count(*) = 1 FROM pg_stat_activity WHERE backend_type = 'client backend' AND wait_event_type IN ('Extension', 'Lock')});
 $holder->query_safe('ROLLBACK');
 is($waiter->query_safe(''), 'claimed', 'the claim proceeds when the lock is released');
 is(run_as('admin', 'BEGIN; LOCK idem_consumer, idem_quarantine NOWAIT'),

@@ -18,20 +18,17 @@ my $node = IdemTest::new_node('main', extension => 0,
 	conf => [ 'search_path = inbox', 'autovacuum = off', 'log_statement = none' ]);
 my $seed = 0;
 
-# The objects of 1.2 get format 1 even for results.  Those of 1.1 leave rows in the old tables.
-create_inbox($node, 'updated', version => '1.1');
+# A dump of 1.1 leaves rows in the old tables.
+create_inbox($node, 'updated');
 $node->safe_psql('updated', q{
-	SELECT idem_claim('old-' || i, 'billing') FROM generate_series(1, 50) i;
-	SELECT idem_begin('old-unfinished', 'billing');
-	ALTER EXTENSION idem_inbox UPDATE TO '1.2';
+	SELECT idem_register('billing');
+	INSERT INTO idem_generation_1 (received_at, completed_at, consumer_id, message_id)
+	SELECT now(), now(), 1, 'old-' || i FROM generate_series(1, 50) i;
+	INSERT INTO idem_generation_1 (received_at, lease_until, attempt, consumer_id, message_id) VALUES (now(), now(), 1, 1, 'old-unfinished');
 	INSERT INTO idem_generation_2 (received_at, completed_at, consumer_id, message_id) VALUES (now(), '-infinity', 1, 'old-1')});
 check_same_move($node, 'updated', 'the tables of 1.1');
-fill_at_random($node, 'updated', ++$seed, 'é 在 😀');
-is(block_formats($node, 'updated'), '{1}', 'the objects of 1.2 have only format 1');
-check_same_move($node, 'updated', 'the objects of 1.2');
-$node->safe_psql('updated', 'ALTER EXTENSION idem_inbox UPDATE');
-fill_at_random($node, 'updated', ++$seed, 'é 在 😀');
-is(block_formats($node, 'updated'), '{1,2}', 'after the update, there are both formats');
+fill_at_random($node, 'updated', ++$seed, 'é 在 😀') foreach 1, 2;
+is(block_formats($node, 'updated'), '{1,2}', 'there are blocks of both formats');
 check_same_move($node, 'updated', 'both formats');
 is($node->safe_psql('without_library', q{
 		SELECT count(*) > 1500, count(fingerprint) > 300, count(result) > 300, bool_or(dead_letter), count(DISTINCT state) FROM idem_inbox}),

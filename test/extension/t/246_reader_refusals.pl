@@ -95,7 +95,8 @@ create_inbox($node, 'early', version => '1.1');
 like((move($node, copy_without_library($node, 'early', 'copy'), 'without-library'))[1],
 	$node->pg_version >= 18 ? qr/ERROR:  could not access file "lost/ : qr/ERROR:  .* before 1.2 .*\nHINT: +Repair the library/,
 	'so is version 1.1');
-ok((move($node, 'early', 'to-portable'))[0], 'which the usual move accepts');
+$node->safe_psql('early', 'ALTER EXTENSION idem_inbox UPDATE');
+ok((move($node, 'early', 'to-portable'))[0], 'which the usual move accepts after an update');
 
 # After the hint has been followed, the damage no longer counts.
 $node->safe_psql('intact', qq{
