@@ -67,7 +67,11 @@ $source->safe_psql('postgres', qq{
 	CREATE EXTENSION idem_inbox;
 	SELECT idem_register('c'); $maintain
 	CREATE PUBLICATION move FOR ALL TABLES});
-load("CREATE SUBSCRIPTION move CONNECTION '$connstr' PUBLICATION move");
+# A load with --disable-triggers has reset the triggers that fire on a subscriber.
+$target->safe_psql('postgres', qq{
+	DROP EXTENSION idem_inbox;
+	CREATE EXTENSION idem_inbox;
+	CREATE SUBSCRIPTION move CONNECTION '$connstr' PUBLICATION move});
 $target->wait_for_subscription_sync($source, 'move');
 my $session = $target->background_psql('postgres');
 is($session->query_safe(q{SELECT idem_seen('later-1', 'c')}), 'f', 'on a subscriber, a session finds the old tables empty');
