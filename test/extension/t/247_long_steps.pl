@@ -123,7 +123,7 @@ sub test_imports
 
 	is(ends('an import', 'app', in_long_transaction($import)), "20\n", 'and records each message');
 	is(ends('the import in batches', 'app', in_psql(step('step 3, in batches'))), "21\n", 'and finds them recorded');
-	is(ends("the pilot's comparison", 'app', in_psql(example($exit, 'compare'))), "0\n", 'and misses none');
+	is(ends("the pilot's comparison", 'app', in_psql(example('examples/migration/README.md', 'compare'))), "0\n", 'and misses none');
 
 	sql('TRUNCATE "InboxMessages"');
 	is(ends('copying back', 'administrator', in_psql(step('copying back') =~ s/inventory.reserve-stock/billing/r)), "20\n", 'and fills the table');
