@@ -67,12 +67,7 @@ sql(q{
 my @refused = sort split /\n/, sql('SELECT store_all()');
 
 cmp_ok(scalar @refused, '>', 100, 'preloading refuses many of the values');
-unlike(health('detail'), qr/^The setting/m, 'those that it accepts are not reported as invalid');
-
-# A valid retention that is too short has a finding of its own.
-sql(q{DELETE FROM trial USING pg_db_role_setting
-	  WHERE setrole = role::regrole AND name = 'idem_inbox.retention' AND name || '=' || value = ANY (setconfig)});
-sql(health('hint'));
+is(health('status'), 'ok', 'those that it accepts are no finding');
 
 my %guards = (auto_register => 'off');
 foreach my $role (0 .. $#values)
