@@ -99,7 +99,8 @@ class Deliveries:
             await self._catch_up.wait(place.key)
         if envelope.key and not delivery.only_store and self._is_polling:
             await self._pacing.wait(envelope.key, self._transactions.refuse_if_stopping)
-        await self._slots.acquire()
+        while not await self._slots.acquire(envelope.waits_until):
+            self._transactions.refuse_if_overdue(envelope.waits_until)
         try:
             self._transactions.refuse_if_overdue(envelope.waits_until)
             if place and place.key == UNKEYED:  # the slot keeps the order from here on

@@ -51,6 +51,7 @@ class Lifecycle(Service):
         self._handler = Handler(consumer.name, handler, runtime, self.outbox)
         self._letters = letters = LetterStore(consumer, transactions, log)
         self._slots = Slots(slots, runtime.signal)
+        transactions.on_standstill = self._slots.dismiss_overdue
         self._catch_up = CatchUp(slots, runtime.signal)
         pacing = Pacing(letters.count_closed, runtime.sleep)
         self._tries = tries = Tries(consumer, self._handler, runtime, transactions, letters,

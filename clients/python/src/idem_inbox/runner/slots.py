@@ -1,6 +1,7 @@
 """Shares a runner's slots between the broker's deliveries and the letters that are due."""
+import math
 import threading
-from collections import deque
+from collections import OrderedDict
 from collections.abc import Callable
 
 from ..messages.errors import RunnerStopped
@@ -21,33 +22,41 @@ class Slots:
         self._signal = signal
         self._lock = threading.Lock()
         self._free = count
-        self._waiting: deque[Signal] = deque()
+        self._waiting: OrderedDict[Signal, float] = OrderedDict()  # and until when each waits
+        self._dismissed: set[Signal] = set()
         self._for_letters = 0  # running, reserved or set aside
         self._set_aside = 0
         self._letters_wait = False
         self._freed = signal()
         self._is_closed = False
 
-    async def acquire(self) -> None:
-        """For a delivery. They are served in order."""
+    async def acquire(self, until: float = math.inf) -> bool:
+        """For a delivery. They are served in order. Returns False after dismiss_overdue()."""
         with self._lock:
             if self._is_closed:
                 raise RunnerStopped
             if self._free:
                 self._free -= 1
-                return
-            self._waiting.append(turn := self._signal())
+                return True
+            self._waiting[turn := self._signal()] = until
         try:
             await turn.wait(None)
         except BaseException:
             with self._lock:
-                if turn in self._waiting:
-                    self._waiting.remove(turn)
-                else:
+                if self._waiting.pop(turn, None) is None and not self._was_dismissed(turn):
                     self._hand_on(was_for_letter=False)
             raise
         if self._is_closed:
             raise RunnerStopped
+        return not self._was_dismissed(turn)
+
+    def dismiss_overdue(self, now: float) -> None:
+        """For an outage. If each waiter checked for one, a large batch would do little else."""
+        with self._lock:
+            for turn in [each for each, until in self._waiting.items() if until <= now]:
+                del self._waiting[turn]
+                self._dismissed.add(turn)
+                turn.set()
 
     def release(self, was_for_letter: bool = False) -> None:
         with self._lock:
@@ -82,13 +91,18 @@ class Slots:
             self._is_closed = True
             self._freed.set()
             while self._waiting:
-                self._waiting.popleft().set()
+                self._waiting.popitem(last=False)[0].set()
+
+    def _was_dismissed(self, turn: Signal) -> bool:
+        is_dismissed = turn in self._dismissed
+        self._dismissed.discard(turn)
+        return is_dismissed
 
     def _hand_on(self, was_for_letter: bool) -> None:
         self._for_letters -= was_for_letter
         letters_share = self._half or not was_for_letter
         if self._waiting and not (self._letters_wait and self._for_letters < letters_share):
-            self._waiting.popleft().set()
+            self._waiting.popitem(last=False)[0].set()
             return
         if self._waiting:
             self._for_letters += 1
