@@ -172,14 +172,14 @@ def test_a_short_delay_is_honored_for_ten_tries(world):
     # A busy machine lengthens every pause, so the short ones are read from what is stored.
     world.sql("""
         CREATE FUNCTION note_short_delay() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
-            INSERT INTO public.effect VALUES (TG_TABLE_NAME || ' ' || coalesce(NEW.failures, 1));
+            INSERT INTO public.effect SELECT TG_TABLE_NAME || ' ' || coalesce(NEW.failures, 1)
+            WHERE NEW.due_at IS DISTINCT FROM OLD.due_at
+              AND NEW.due_at <= clock_timestamp() + '50 ms';
             RETURN NULL;
         END $$""")
     for table in times:
         world.sql(f"""
             CREATE TRIGGER note_short_delay AFTER UPDATE ON {table} FOR EACH ROW
-            WHEN (NEW.due_at IS DISTINCT FROM OLD.due_at
-                  AND NEW.due_at <= clock_timestamp() + '50 ms')
             EXECUTE FUNCTION note_short_delay()""")
     runner = world.start({"a": lambda attempt: send_id(attempt, "email"),
                           "b": lambda _: refuse("idem_letter")},
