@@ -87,12 +87,13 @@ BEGIN
 	RETURN id IS NOT NULL;
 END $$;
 
--- Undoes a dismissal, and leaves the letter parked.  False if the letter was not
--- dismissed, or if its message has been claimed since.  One with a key is held until the
--- caller has called _idem_rejoin_line().
+-- Reopens a dismissed letter with the due time and the schedule that it had.  False if the
+-- letter was not dismissed, or if its message has been claimed since.  For one with a key, the
+-- caller must then call _idem_rejoin_line().
 CREATE OR REPLACE FUNCTION @private@._idem_undismiss(c int, id text)
 RETURNS bool LANGUAGE plpgsql AS $$
 DECLARE
+	untried CONSTANT text := 'the message was received, but no retry loop has processed it';
 	letter @private@.idem_letter;
 BEGIN
 	SELECT * INTO letter FROM @private@.idem_letter
@@ -106,11 +107,16 @@ BEGIN
 		END IF;
 	END IF;
 
-	-- An older version may have worked out the stored cause.
 	UPDATE @private@.idem_letter
-	SET settled_at = NULL, settled_as = NULL, due_at = NULL, delay = NULL,
-		leased_until = NULL, unreported = NULL, cause = @private@._idem_cause(reason),
-		held = CASE WHEN key IS NOT NULL THEN true END
+	SET settled_at = NULL, settled_as = NULL,
+		-- A try that was running had nothing left to report, so its silence is no crash.
+		leased_until = CASE WHEN leased_until <= settled_at THEN leased_until END,
+		unreported = CASE WHEN leased_until <= settled_at THEN unreported END,
+		-- The dismissal had to clear this, or the commit would have deleted the letter.
+		received = CASE WHEN reason = untried AND due_at IS NOT NULL
+						 AND num_nonnulls(payload, stale, corrected) = 0 THEN true END,
+		-- An older version may have worked out the stored cause.
+		cause = @private@._idem_cause(reason)
 	WHERE consumer_id = c AND message_id = id AND settled_at = letter.settled_at;
 	IF NOT FOUND THEN
 		-- The error takes the mark back.
@@ -127,12 +133,16 @@ BEGIN
 	PERFORM @private@._idem_note_line(c, line, bigint '0', true);
 END $$;
 
+-- Undoes the dismissal of one letter, and leaves it parked.
 CREATE OR REPLACE FUNCTION @private@._idem_restore_letter(c int, id text)
 RETURNS bool LANGUAGE plpgsql AS $$
 BEGIN
 	IF NOT @private@._idem_undismiss(c, id) THEN
 		RETURN false;
 	END IF;
+	UPDATE @private@.idem_letter
+	SET due_at = NULL, delay = NULL, leased_until = NULL, unreported = NULL, received = NULL
+	WHERE consumer_id = c AND message_id = id AND superseded = 0;
 	PERFORM @private@._idem_rejoin_line(c, key) FROM @private@.idem_letter
 	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND key IS NOT NULL;
 	RETURN true;
