@@ -37,25 +37,6 @@ COMMENT ON VIEW @schema@.idem_dead_letters IS
 'dead letters and the contents of mismatches, one row for each content, '
 'including those settled in the last two retentions';
 
-CREATE OR REPLACE VIEW @schema@.idem_causes AS
-SELECT consumer, entry, cause, count(*) AS messages,
-	   count(*) FILTER (WHERE is_parked) AS parked,
-	   count(*) FILTER (WHERE due_at <= clock_timestamp()) AS due,
-	   min(since) AS first_at, max(since) AS last_at
-FROM (
-	SELECT consumer, entry, cause, since, state = 'parked' AS is_parked, due_at
-	FROM @schema@.idem_attention WHERE entry = 'letter'
-	UNION ALL
-	SELECT c.name, 'unsent', coalesce(o.cause, @schema@.idem_cause(o.error)), o.stored_at,
-		   o.parked IS TRUE, CASE WHEN o.held IS NULL THEN o.due_at END
-	FROM @schema@.idem_outbox o JOIN @schema@.idem_consumer c USING (consumer_id)
-	WHERE o.error IS NOT NULL
-) failures
-GROUP BY consumer, entry, cause;
-COMMENT ON VIEW @schema@.idem_causes IS
-'open dead letters and unsent messages that have failed, grouped by consumer and masked error; '
-'see idem_settle_cause()';
-
 CREATE OR REPLACE VIEW @schema@.idem_dismissals AS
 SELECT c.name AS consumer, l.settled_at AS dismissed_at,
 	   -- A line goes by the cause of its first letter.
