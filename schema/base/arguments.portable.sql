@@ -79,7 +79,7 @@ BEGIN
 		RAISE program_limit_exceeded USING MESSAGE = 'result is too large',
 			DETAIL = format('It has %s bytes, idem_setting.max_result allows %s.', bytes, allowed),
 			HINT = 'Store it elsewhere and a reference to it here, or raise the setting.';
-	ELSIF bytes > 65536 THEN
+	ELSIF bytes > 1024 THEN
 		PERFORM @schema@._idem_check_printable('result', result);
 	END IF;
 END $$;

@@ -13,23 +13,24 @@ CREATE OR REPLACE FUNCTION @schema@.idem_fingerprint(payload jsonb) RETURNS byte
 LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	tokens text;
-	number jsonb;
-	digits bigint := 0;
+	long_digits bigint;
 BEGIN
-	-- regexp_matches() fails on 256 MB of text, so that much is not even printed.  It takes over
-	-- 16 kB of numbers such as 1e131071.  The empty path yields an uncompressed copy.
-	IF pg_column_size(payload #> ARRAY[]::text[]) > 16384 THEN
-		-- jsonb_path_query() would take time that is quadratic in the number of its results.
-		FOR number IN
-			SELECT jsonb_array_elements(jsonb_path_query_array(payload, 'strict $.**{0 to 1000} ? (@.type() == "number")'))
-		LOOP
-			digits := digits + octet_length(number::text);
-			IF digits >= 268435455 THEN
-				RAISE program_limit_exceeded USING MESSAGE = 'the payload argument is too large as text',
-					DETAIL = 'Its numbers print as more than 256 MB.',
-					HINT = 'Take the fingerprint of the message''s bytes instead.';
-			END IF;
-		END LOOP;
+	-- This repeats _idem_check_printable(), which PUBLIC may not call.  The empty path yields an
+	-- uncompressed copy.
+	IF pg_column_size(payload #> ARRAY[]::text[]) > 1024 THEN
+		WITH RECURSIVE layer(part) AS (
+			SELECT payload UNION ALL SELECT jsonb_array_elements(jsonb_path_query_array(part, 'strict $.**{1000}')) FROM layer)
+		SELECT sum(digits) FILTER (WHERE digits > 32) INTO long_digits
+		FROM (SELECT jsonb_array_elements(jsonb_path_query_array(part, 'strict $.**{0 to 999} ? (@.type() == "number")'))::numeric
+			  FROM layer) numbers(number),
+			 LATERAL (SELECT get_byte(numeric_send(number), 2), get_byte(numeric_send(number), 3)) weight(high, low),
+			 LATERAL (SELECT scale(number) + CASE WHEN high < 128 THEN 4 * (256 * high + low) ELSE 0 END) d(digits)
+		WHERE scale(number) > 16 OR abs(number) >= 1e16;
+		IF long_digits > 16777216 THEN
+			RAISE program_limit_exceeded USING MESSAGE = 'the payload argument is too large as text',
+				DETAIL = 'Its numbers print as more than 16 MB.',
+				HINT = 'Pass numbers with large exponents as strings.';
+		END IF;
 	END IF;
 	SELECT string_agg(concat(tag, octet_length(value) || ':' || value), '' ORDER BY n) INTO tokens
 	FROM (SELECT n,

@@ -19,7 +19,7 @@ LANGUAGE sql IMMUTABLE RETURN bytes > 2 * @private@._idem_max_batch_bytes();
 
 -- Whether a take must park a message of this size.  A row cannot exceed 1 GB, in which a body counts
 -- twice.  The error would roll the take back, and so the next take would meet the same message.
--- JSON of this size is refused too, for which src/base/json_size.c has the same limit.
+-- Only earlier versions stored JSON of this size.
 CREATE OR REPLACE FUNCTION @private@._idem_is_unreadable(bytes bigint) RETURNS bool
 LANGUAGE sql IMMUTABLE RETURN bytes > 1000000000;
 

@@ -72,7 +72,7 @@ BEGIN
 	ELSIF jsonb_typeof(headers) <> 'object' THEN
 		RAISE invalid_parameter_value USING MESSAGE = 'headers must be a JSON object',
 			HINT = 'Pass NULL for no headers.';
-	ELSIF header_bytes > 65536 THEN
+	ELSIF header_bytes > 1024 THEN
 		PERFORM @schema@._idem_check_printable('headers', headers);
 	END IF;
 END $$;
