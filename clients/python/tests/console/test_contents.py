@@ -56,7 +56,7 @@ def test_properties_are_shown_and_survive_a_correction(operator):
 
 
 def test_an_interrupted_effect_leads_to_its_content_and_back(browser):
-    sql("SELECT idem_claim('m', 'billing'), idem_send('email', 'Dear Zoe', %s)",
+    sql("SELECT idem_claim('m', 'billing'), idem_send('email', 'Dear Zoe', %s), idem_complete()",
         json.dumps({"$idem_send": {"idempotency_key": "k"}}))
     sql("SELECT idem_begin('effect:k', 'billing', lease => '0')")
     browser.find("effect:k")
@@ -155,7 +155,7 @@ def test_replacing_a_body_with_a_file(browser, operator, tmp_path):
         (tmp_path / "body").write_bytes(body)
         browser.open(operator.url("/message/correct", consumer="billing", id=message_id))
         browser.element("#file").send_keys(str(tmp_path / "body"))
-        browser.click("Upload")
+        browser.click("Save")
 
     store(b"\xff", '{"h": 1}')
     body = b"\r\n" + random.Random(1).randbytes(1_000_000) + b"\r\n\r"

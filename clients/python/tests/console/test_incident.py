@@ -67,7 +67,7 @@ def test_settling_everything(browser, operator):
     assert '"quantity": "two"' in browser.text("pre.json")
     browser.click("Replay")
     assert "Tries 1 Next try due now" in browser.text(".facts")
-    browser.open(operator.url("/"))  # a page that updates itself would lose what is typed
+    browser.open(operator.url("/"))  # a page that updates itself has no search box
 
     browser.find("order-4001")
     browser.click("It happened: complete…")

@@ -24,7 +24,7 @@ def store_markup():
             "SELECT idem_begin(%(text)s || 'attempt', %(consumer)s, lease => '0')",
             """SELECT idem_claim(%(text)s || 'sender', %(consumer)s, 'first'),
                       idem_unsent_fail(idem_send(%(text)s, %(body)s, %(headers)s),
-                                       %(text)s, false)""",
+                                       %(text)s, false), idem_complete()""",
             """SELECT idem_fail(%(text)s || 'sender', %(consumer)s, %(text)s, %(body)s,
                                 %(headers)s, 'second')""",
         ]:
@@ -88,6 +88,8 @@ def test_markup_in_every_field(browser, operator):
     browser.click("Replay 1 message")
     browser.open(operator.url("/causes"))
     shows(".drain")
+    browser.open(operator.url("/message", consumer=CONSUMER, id=ODD_ID))
+    shows(".bulk")
     assert value("SELECT due FROM idem_causes WHERE entry = 'letter' AND cause = %s", MARKUP) == 1
 
     browser.find(MARKUP)
@@ -113,8 +115,8 @@ def test_markup_in_an_unknown_effect(browser, operator):
     browser.click("Paste the provider's keys…")
     browser.element("#keys").send_keys(f"{MARKUP}\n{MARKUP}?")
     browser.click("See how many match")
-    shows(".lead", ".warning")
-    browser.click("Record 1 effect as done")
+    shows(".lead", ".warning", ".matched")
+    browser.click("Record the remaining lines as done")
     browser.element("[name=start]").send_keys(MARKUP)
     browser.element("[name=end]").send_keys(str(value("SELECT now()")))
     browser.click("See which to redo…")

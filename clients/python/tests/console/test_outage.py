@@ -15,6 +15,11 @@ def fail(prefix, count, error, retry=True):
            FROM generate_series(1, %s::int) n""", prefix, error, retry, count)
 
 
+def replay_all(client):
+    page = client.get("/replay", consumer="billing")
+    return {name: page.field(name) for name in ("messages", "until")}
+
+
 def test_an_outage_and_two_bad_messages_take_seven_clicks(browser, operator):
     sql("SELECT idem_reset()")
     fail("order-", 63, "Error: no answer for {name}")  # the worst case: a cause for each
@@ -57,11 +62,12 @@ def test_a_wrong_grouping_is_shown_and_can_be_undone(browser, operator, monitor)
 def test_replaying_all_leaves_a_running_handler_alone(operator, monitor):
     sql("SELECT idem_replay('billing', ARRAY['order-2001'])")
     sql("SELECT idem_retry_take('billing', lease => '1 hour')")
-    assert monitor.post("/replay", consumer="billing").status == 403
+    form = replay_all(operator)
+    assert monitor.post("/replay", form, consumer="billing").status == 403
     with connect() as handler:
-        handler.execute("SELECT idem_claim_retry('order-2001', 'billing')")
-        assert operator.post("/replay", consumer="billing").status == 303
-    assert "Replayed 242 messages" in operator.get("/causes").text
+        handler.execute("SELECT idem_claim_retry('order-2001', 'billing'), idem_complete()")
+        assert operator.post("/replay", form, consumer="billing").status == 303
+    assert "Replayed 242 of 243 messages" in operator.get("/causes").text
 
 
 @pytest.mark.one_edition
@@ -74,16 +80,14 @@ def test_a_page_follows_its_replay(browser):
 
 
 @pytest.mark.one_edition
-def test_an_inbox_of_version_1_4(operator):
+def test_an_inbox_of_the_oldest_supported_version(operator):
     sql("""DROP SCHEMA inbox CASCADE; CREATE SCHEMA inbox;
-           CREATE EXTENSION idem_inbox SCHEMA inbox VERSION '1.4'""")
+           CREATE EXTENSION idem_inbox SCHEMA inbox VERSION '1.16'""")
     sql("SELECT idem_grant('ops', 'operator'), idem_register('billing', owner => 'consumers')")
-    fail("m-", 2, r"E: \xff", retry=False)
+    fail("m-", 2, "bug", retry=False)
     assert "2 messages need a decision" in operator.get("/").text
-    page = operator.get("/cause", consumer="billing", entry="letter", cause=r"E: \xff",
-                        action="dismiss")
-    assert "restore each one" in page.text and "Dismissed" not in page.text
-    assert operator.post("/replay", consumer="billing").status == 303
+    assert operator.post("/replay", replay_all(operator), consumer="billing").status == 303
+    assert "2 messages replayed" in operator.get("/message", consumer="billing", id="m-1").text
 
 
 @pytest.mark.one_edition
@@ -104,5 +108,5 @@ def test_behind_a_proxy(start, incident):
                                proxy.get(f"{prefix}/causes").body.decode())
             assert len(links) > 10 and all(link.startswith("/tools/inbox/") for link in links)
             assert proxy.get(f"{prefix}/static/console.css").status == 200
-            page = proxy.post(f"{prefix}/replay", consumer="billing")
+            page = proxy.post(f"{prefix}/replay", replay_all(proxy), consumer="billing")
             assert page.headers["Location"] == "/tools/inbox/causes?watch=1"

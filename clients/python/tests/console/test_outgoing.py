@@ -15,7 +15,8 @@ def send_emails(count: int, keyed: bool = False) -> None:
     sql("""SELECT idem_send_text('email', n::text, jsonb_strip_nulls(jsonb_build_object(
                       '$idem_send', jsonb_build_object('idempotency_key', n::text, 'ordering_key',
                                                        CASE WHEN %s THEN 'to-' || n %% 500 END))))
-           FROM idem_claim('issue-1', 'news'), generate_series(1, %s) n""", keyed, count)
+           FROM idem_claim('issue-1', 'news'), generate_series(1, %s) n
+           UNION ALL SELECT NULL WHERE NOT idem_complete()""", keyed, count)
 
 
 def refuse(error: str, *numbers: int) -> None:
@@ -181,19 +182,3 @@ def test_answers_are_recorded_together_or_not_at_all(operator, monitor):
     for form in [{}, {"id=1": "done"}, {answer(1): "complete"}]:
         assert operator.post("/effects", form).status == 400
     assert stored(parked=True) == [1, 2]
-
-
-@pytest.mark.one_edition
-def test_an_inbox_of_version_1_5_gets_its_own_actions(operator):
-    sql("""DROP SCHEMA inbox CASCADE; CREATE SCHEMA inbox;
-           CREATE EXTENSION idem_inbox SCHEMA inbox VERSION '1.5'""")
-    sql("SELECT idem_grant('ops', 'operator')")
-    send_emails(3)
-    interrupt(1)
-    assert "Key 1 " in operator.get("/causes").text
-    assert "Replay Dismiss…" in operator.get("/message", **KEY).text
-    assert "2 untried" in operator.get("/message/settle", **SKIP | {"action": "dismiss"}).text
-    assert "It happened: complete" in operator.get("/message", consumer="news", id="effect:1").text
-    sql("SELECT idem_fail('m', 'news', 'bug', ''), idem_set_key('m', 'news', 'k')")
-    for page in (operator.get("/find", id="k"), operator.get("/keys")):
-        assert "The first message is m" in page.text and "Dismiss the line" not in page.text

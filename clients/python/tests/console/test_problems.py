@@ -78,7 +78,7 @@ def test_a_read_only_database(operator):
 def test_no_inbox_and_an_older_one(operator):
     psql(DATABASE, "SET client_min_messages = warning; DROP SCHEMA inbox CASCADE")
     assert "There is no inbox here" in operator.get("/").text
-    sql("CREATE SCHEMA inbox; CREATE EXTENSION idem_inbox SCHEMA inbox VERSION '1.3'; "
+    sql("CREATE SCHEMA inbox; CREATE EXTENSION idem_inbox SCHEMA inbox VERSION '1.15'; "
         "SELECT inbox.idem_grant('ops', 'operator')")
     page = operator.get("/")
     assert "too old for the console" in page.text
@@ -95,8 +95,7 @@ def test_several_inboxes(operator, start):
     assert "--schema Other box --schema inbox" in operator.get("/").text
     with start("ops", "--schema", "Other box") as console:
         assert "only here" in console.client().get("/causes").text
-        # This is how the console tells an older portable edition.
-        sql('DROP VIEW "Other box".idem_causes')
+        sql("""CREATE OR REPLACE FUNCTION "Other box".idem_version() RETURNS text RETURN '1.15' """)
         assert '"Other box"; \\i portable/idem_inbox.sql' in console.client().get("/").text
 
 
@@ -119,7 +118,7 @@ def test_replaying_twice_is_no_error(operator):
 def test_a_running_retry_is_not_waited_for(operator):
     form = confirmation(operator)
     with connect() as retry:
-        retry.execute("SELECT idem_claim_retry('order-1001', 'billing')")
+        retry.execute("SELECT idem_claim_retry('order-1001', 'billing'), idem_complete()")
         assert operator.get("/message", **LETTER).status == 200
         page = settle(operator, "dismiss")
         assert page.status == 409 and "a retry of this message is running" in page.text

@@ -149,7 +149,7 @@ def test_failed_messages_are_stuck_once_their_relay_has_stopped(operator, monito
            END $$""")
     sql("SELECT idem_unsent_fail(id, 'connection refused') FROM idem_outbox")
     sql("UPDATE idem_outbox SET due_at = now() - interval '9 min', held = NULL")
-    assert headline(monitor) == "3 outgoing messages are being retried"
+    assert headline(monitor) == headline(operator) == "3 outgoing messages are being retried"
 
     sql("UPDATE idem_outbox SET due_at = now() - %s::interval", stopped_for)
     assert headline(monitor) == headline(operator) == "3 outgoing messages are stuck"
@@ -230,7 +230,7 @@ def test_pasting_keys_and_redoing_the_others(browser, operator):
     assert browser.text("h1") == "3 of 8 effects matched" and numbers_in("completed") == []
 
     take_over(3)
-    browser.click("Record 3 effects as done")
+    browser.click("Record the remaining lines as done")
     assert browser.text(".notice").startswith("Recorded 2 effects as done. Skipped 1 that")
     assert browser.text("h1") == "6 effects still have an unknown outcome"
 
@@ -425,23 +425,3 @@ def test_only_the_consumers_operator_settles(operator, monitor):
         assert client.get("/effects/keys", **EMAILS).status == 403
         assert client.post("/effects/done", form, **EMAILS).status == 403
     assert numbers_in("completed") == []
-
-
-@pytest.mark.one_edition
-@pytest.mark.parametrize("version", ["1.4", "1.5", "1.6", "1.9"])
-def test_an_older_inbox(operator, version):
-    sql(f"""DROP SCHEMA inbox CASCADE; CREATE SCHEMA inbox;
-            CREATE EXTENSION idem_inbox SCHEMA inbox VERSION '{version}'""")
-    sql("SELECT idem_grant('ops', 'operator')")
-    interrupt(1, 1)
-    interrupt(2, 2, lease="1 hour")
-    assert "2 effects with an unknown outcome" in operator.get("/").text
-    listed, page = operator.get("/causes").text, paste(operator, key(2))
-    assert "email for email-1" in listed and "to: reader1@example.org" in listed
-    if version in ("1.4", "1.5"):
-        assert "Open an attempt to settle it" in listed and "too old" in page.text
-        return
-    page = operator.post("/effects/done", form_of(page, "/effects/done"), **EMAILS)
-    page = operator.post("/effects/others", ALL_TIME | {"end": now(), "keys": key(2)}, **EMAILS)
-    operator.post("/effects/redo", form_of(page, "/effects/redo"), **EMAILS)
-    assert (numbers_in("completed"), numbers_in("abandoned")) == ([2], [1])

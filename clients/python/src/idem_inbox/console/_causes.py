@@ -6,12 +6,12 @@ from werkzeug import Response
 
 from . import _entries, _unknown
 from ._database import Database, Row, connect
-from ._effects import awaiting_answer
 from ._entries import OF_CONSUMER
 from ._lines import waiting_by_cause
 from ._paging import ONE_PAGE, PAGE_SIZE, paging
 from ._problem import Problem
 from ._sample import varied
+from ._states import states
 from ._unknown import UnknownEffect
 
 pages = Blueprint("causes", __name__)
@@ -61,14 +61,15 @@ ONE_CAUSE = """
 
 # As in IS_NEVER_TRIED, the CASE keeps the bodies of mismatches from being read.
 LISTED_MESSAGES = """
-    SELECT message_id, error, state, since FROM idem_attention
+    SELECT message_id, error, state, since, due_at, %(cause)s::text AS cause FROM idem_attention
     WHERE consumer = %(consumer)s AND entry = %(entry)s
       AND CASE entry WHEN %(entry)s THEN cause = %(cause)s END"""
 
 # idem_attention, which is all that a monitor has, lists these only once they are parked or old.
 OUTGOING_MESSAGES = """
     SELECT message_id, error, CASE WHEN parked THEN 'parked' ELSE 'retrying' END AS state,
-           stored_at AS since
+           stored_at AS since, %(cause)s::text AS cause,
+           CASE WHEN held IS NULL THEN nullif(due_at, 'infinity') END AS due_at
     FROM idem_outbox JOIN idem_consumer USING (consumer_id)
     WHERE name = %(consumer)s AND coalesce(cause, idem_cause(error)) = %(cause)s"""
 
@@ -77,26 +78,41 @@ OLDEST_FIRST = f" ORDER BY since, message_id {ONE_PAGE}"
 # Candidates for a sample. Errors of every state and length get their turn, so that a rare one is
 # likely to be among them. The hash spreads each turn over the whole incident.
 CANDIDATES = """
-    SELECT min(message_id) AS message_id, error, state
-    FROM (SELECT message_id, left(error, 1000) COLLATE "C" AS error, state FROM ({messages}) m) cut
+    SELECT min(message_id) AS message_id, error, state, %(cause)s::text AS cause,
+           (array_agg(due_at ORDER BY message_id))[1] AS due_at
+    FROM (SELECT message_id, left(error, 1000) COLLATE "C" AS error, state, due_at
+          FROM ({messages}) m) cut
     GROUP BY error, state
     ORDER BY row_number() OVER (PARTITION BY state, length(error) ORDER BY hashtext(error)),
              count(*) DESC, error
     LIMIT 2000"""
 
 LETTERS_CAUSES = """
-    SELECT cause, messages, parked FROM idem_causes
+    SELECT cause, messages, parked, last_at FROM idem_causes
     WHERE consumer = %(consumer)s AND entry = 'letter' ORDER BY messages DESC, cause COLLATE "C"
     """
 
-# idem_replay() would wait for the handlers that are running.
+# idem_replay() would wait for the handlers that are running. It would also replay what an earlier
+# delivery of a message has sent, so such a letter is replayed by itself.
 REPLAY_ALL = """
-    SELECT idem_replay(%(consumer)s, ARRAY(
-        SELECT message_id::text FROM idem_attention
-        WHERE consumer = %(consumer)s AND entry = 'letter'
+    WITH listed AS (
+        SELECT message_id::text AS id FROM idem_attention
+        WHERE consumer = %(consumer)s AND entry = 'letter' AND since <= %(until)s
+    ), replayable AS (
+        SELECT id FROM listed
         EXCEPT
         SELECT message_id FROM idem_letter JOIN idem_consumer USING (consumer_id)
-        WHERE name = %(consumer)s AND leased_until > now())) AS replayed"""
+        WHERE name = %(consumer)s AND superseded = 0 AND (leased_until > now() OR kind <> 'message')
+    ), senders AS (
+        SELECT id FROM replayable
+        INTERSECT
+        SELECT message_id FROM idem_outbox JOIN idem_consumer USING (consumer_id)
+        WHERE name = %(consumer)s
+    )
+    SELECT (SELECT count(*) FROM listed) AS listed,
+           idem_replay(%(consumer)s, ARRAY(TABLE replayable EXCEPT TABLE senders)) +
+           (SELECT count(*) FILTER (WHERE idem_settle(id, %(consumer)s, 'letter', 'replay'))
+            FROM senders) AS replayed"""
 
 SETTLE_CAUSE = """
     SELECT idem_settle_cause(%(consumer)s, %(entry)s, %(cause)s, %(action)s,
@@ -108,21 +124,15 @@ def _cause_key() -> dict[str, str]:
 
 
 def _count_replayable(database: Database, causes: list[Row], effects: list[UnknownEffect]) -> None:
-    """Adds to each cause how many messages are "unknown" effects, and how many "replayable".
-
-    The former no longer count as parked or due, so that a page shows each message once.
-    """
+    """Divides each cause by state, and adds how many of its messages are "replayable"."""
     unknown = defaultdict(list)
-    for row in awaiting_answer(database, effects):
+    for row in _unknown.failed_messages(effects):
         unknown[row.consumer, "unsent", row.cause].append(row)
     never_retried = {(row.consumer, "letter", row.cause): row.messages
                      for row in (database.rows(NEVER_RETRIED) if database.reads_contents else [])}
     for cause in causes:
         key = (cause.consumer, cause.entry, cause.cause)
-        cause.unknown = len(unknown[key])
-        cause.parked = max(cause.parked - sum(row.is_parked for row in unknown[key]), 0)
-        cause.due = max(cause.due - sum(row.is_due for row in unknown[key]), 0)
-        cause.retrying = max(cause.messages - cause.unknown - cause.parked, 0)
+        states().divide(cause, unknown[key])
         cause.replayable = cause.messages - cause.unknown - never_retried.get(key, 0)
 
 
@@ -159,7 +169,8 @@ def show() -> str:
     effects = _unknown.find(database, cause.consumer) if cause.entry == "unsent" else []
     _count_replayable(database, [cause], effects)
     unknown = _unknown.one_page(database, [
-        effect for effect in effects if any(row.cause == cause.cause for row in effect.messages)])
+        effect for effect in effects
+        if any(row.cause == cause.cause for row in _unknown.failed_messages([effect]))])
     from_outbox = cause.entry == "unsent" and database.reads_contents
     query = OUTGOING_MESSAGES if from_outbox else LISTED_MESSAGES
     messages = database.rows(query + OLDEST_FIRST, **key, **paging())
@@ -168,6 +179,18 @@ def show() -> str:
     return render_template("cause.html", cause=cause, key=key, messages=messages, action=action,
                            sample=varied(candidates), unknown=unknown,
                            waiting=waiting_by_cause(database, cause.consumer), **paging())
+
+
+def _report(action: str, settled: int, confirmed: int) -> None:
+    skipped = "are settled already, are being retried right now"
+    skipped += ", or cannot be retried." if action == "replay" else ", or have another cause now."
+    if settled == 0:
+        raise Problem(409, "Nothing was changed", f"These messages {skipped}")
+    done = "Replayed" if action == "replay" else "Dismissed"
+    if settled < confirmed:
+        flash(f"{done} {settled:,} of {confirmed:,} messages. The others {skipped}")
+    else:
+        flash(f"{done} {settled:,} message{'' if settled == 1 else 's'}.")
 
 
 @pages.post("/cause")
@@ -183,16 +206,7 @@ def settle() -> Response:
                       f"You confirmed {confirmed:,}, but it now covers {settled:,} messages. "
                       "Nothing was changed; look at them again before you decide.")
     database.commit()
-
-    skipped = "are settled already, are being retried right now"
-    skipped += ", or cannot be retried." if action == "replay" else ", or have another cause now."
-    if settled == 0:
-        raise Problem(409, "Nothing was changed", f"These messages {skipped}")
-    done = "Replayed" if action == "replay" else "Dismissed"
-    if settled < confirmed:
-        flash(f"{done} {settled:,} of {confirmed:,} messages. The others {skipped}")
-    else:
-        flash(f"{done} {settled:,} message{'' if settled == 1 else 's'}.")
+    _report(action, settled, confirmed)
     return redirect(url_for(".show_all", watch=1 if action == "replay" else None), 303)
 
 
@@ -201,17 +215,23 @@ def confirm_replay_all() -> str:
     database = connect()
     database.prefer_hashing()
     consumer = request.args["consumer"]
-    return render_template("replay_all.html", consumer=consumer, page_size=PAGE_SIZE,
-                           causes=database.rows(LETTERS_CAUSES, consumer=consumer))
+    causes = database.rows(LETTERS_CAUSES, consumer=consumer)
+    if not causes:
+        raise Problem(404, "This consumer has no failed message", "They have all been settled.")
+    return render_template("replay_all.html", consumer=consumer, page_size=PAGE_SIZE, causes=causes)
 
 
 @pages.post("/replay")
 def replay_all() -> Response:
+    confirmed = request.form.get("messages", type=int) or abort(400)
     database = connect()
-    replayed = database.row(REPLAY_ALL, consumer=request.args["consumer"]).replayed
+    result = database.row(REPLAY_ALL, consumer=request.args["consumer"],
+                          until=request.form["until"])
+    # "until" leaves out newer messages, but older ones may have failed or been restored since.
+    if result.listed > confirmed:
+        raise Problem(409, "There are more failed messages now",
+                      f"You confirmed {confirmed:,}, but there are {result.listed:,}. "
+                      "Nothing was changed; look at them again before you decide.")
     database.commit()
-    if replayed == 0:
-        raise Problem(409, "Nothing was changed", "These messages are settled already, "
-                      "are being retried right now, or cannot be retried.")
-    flash(f"Replayed {replayed:,} message{'' if replayed == 1 else 's'}.")
+    _report("replay", result.replayed, confirmed)
     return redirect(url_for(".show_all", watch=1), 303)

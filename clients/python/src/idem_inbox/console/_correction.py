@@ -75,11 +75,15 @@ def _submitted(field: str) -> str | None:
 def _new_body(content: Content) -> bytes | None:
     """None if it is unchanged."""
     editable, edited = _editable_body(content), _submitted("body")
-    if upload := request.files.get("file"):
-        body: bytes = upload.read()
-    elif editable is not None and edited is not None and edited != editable.text:
+    body = None
+    if editable is not None and edited is not None and edited != editable.text:
         body = editable.to_bytes(edited)
-    else:
+    if upload := request.files.get("file"):
+        if body is not None:
+            raise Problem(400, "You have both edited the body and chosen a file",
+                          "Nothing was saved. Save your text, or undo it and choose the file.")
+        body = upload.read()
+    if body is None:
         return None
     if TEXT_BODY in content.markers and body.decode(errors="replace").encode() != body:
         raise Problem(400, "This file is not text in UTF-8",
@@ -153,6 +157,10 @@ def save() -> Response | tuple[str, int]:
         database.commit()
     except (Problem, psycopg.Error) as error:
         problem = error if isinstance(error, Problem) else explain(error)
+        # If the form cannot hold the text any more, the error page shows it.
+        if (not database.may_call("idem_correct", request.args["consumer"])
+                or "body" in request.form and _editable_body(content) is None):
+            raise problem from None
         return _form(content, problem), problem.status
     if not changed:
         raise _already_settled()

@@ -1,4 +1,5 @@
 """Connects an effect's two-phase record with the outgoing message that it performs."""
+from datetime import UTC
 from urllib.parse import parse_qsl
 
 from flask import Blueprint, abort, flash, redirect, request, url_for
@@ -7,7 +8,9 @@ from werkzeug import Response
 from ._content import OF_MESSAGE
 from ._database import SETTLE, Database, Row, connect
 from ._problem import Problem
-from ._unknown import RECORD_ID, UnknownEffect, failed_messages, find, in_lock_order
+from ._resubmission import FORM_FIELD
+from ._states import states
+from ._unknown import MAY_REPEAT, RECORD_ID, UnknownEffect, failed_messages, find, in_lock_order
 
 pages = Blueprint("effects", __name__)
 
@@ -28,6 +31,17 @@ IS_UNFINISHED = """
     WHERE consumer = %(consumer)s AND message_id = %(id)s
       AND state NOT IN ('completed', 'abandoned')"""
 
+IS_LEASED = """
+    SELECT lease_until FROM idem_inbox
+    WHERE consumer = %(consumer)s AND message_id = %(id)s AND state = 'in_progress'
+      AND 'attempt ' || attempt = %(entry)s"""
+
+# Unlike idem_attention, this has those whose repetition is running.
+REPETITIONS = f"""
+    SELECT id::text, due_at FROM idem_outbox
+    WHERE {OF_MESSAGE} AND parked IS NULL AND held IS NULL AND isfinite(due_at)
+      AND strpos(error, {RECORD_ID} || '{MAY_REPEAT}') > 0"""
+
 
 def sender_of(database: Database, record: dict[str, str]) -> Row:
     """None unless this is an effect's record, and its outgoing message is still stored."""
@@ -42,16 +56,29 @@ def unfinished_of(database: Database, message: dict[str, str]) -> Row:
     return None
 
 
-def awaiting_answer(database: Database, effects: list[UnknownEffect]) -> list[Row]:
-    """Their failed outgoing messages, which done and redo settle."""
-    return failed_messages(effects) if database.has_ordering_keys else []
+def is_repeated(database: Database, unknown: list[UnknownEffect], message: dict[str, str]) -> bool:
+    """Whether a runner is going to repeat an effect of this message, which needs no operator."""
+    undecided = {row.id for row in failed_messages(unknown)}
+    return any(row.id not in undecided
+               and not states().is_stuck(message["consumer"], "unsent", row.due_at)
+               for row in database.rows(REPETITIONS, **message))
+
+
+def refuse_early_denial(database: Database, attempt: dict[str, str], action: str) -> None:
+    """Nobody can say that a side effect did not happen while its process may still cause it."""
+    if action in ("redo", "abandon") and (leased := database.row(IS_LEASED, **attempt)):
+        raise Problem(409, "This attempt may still be running",
+                      f"{attempt['id']} may still happen until its lease ends at "
+                      f"{leased.lease_until.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC. "
+                      "Nothing was changed; ask the provider again after that.")
 
 
 @pages.post("/effects")
 def settle() -> Response:
     """Records several outcomes, or none. Each field's name is an attempt, as a query string."""
     answers = [(dict(parse_qsl(name)), action)
-               for name, action in sorted(request.form.items()) if name != "csrf"]
+               for name, action in sorted(request.form.items())
+               if name not in ("csrf", FORM_FIELD)]
     if not answers:
         raise Problem(400, "Nothing was chosen", "Say of at least one effect whether it happened.")
     for attempt, action in answers:
@@ -62,6 +89,7 @@ def settle() -> Response:
               for place, effect in enumerate(in_lock_order(find(database, None)))}
     answers.sort(key=lambda answer: places.get((answer[0]["consumer"], answer[0]["id"]), -1))
     for attempt, action in answers:
+        refuse_early_denial(database, attempt, action)
         if not database.row(SETTLE, **attempt, action=action).changed:
             raise Problem(409, "An attempt has ended meanwhile",
                           f"{attempt['id']} was settled or taken over, so nothing was changed.")

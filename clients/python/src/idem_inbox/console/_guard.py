@@ -3,7 +3,7 @@ import hmac
 import re
 import secrets
 
-from flask import Flask, redirect, request, session, url_for
+from flask import Flask, g, redirect, request, session, url_for
 from werkzeug import Response
 
 from ._options import Options
@@ -41,6 +41,8 @@ def install(app: Flask, options: Options, port: int) -> None:
                           "--allow-remote.")
         if request.endpoint == "static":
             return None
+        # An error page gives back what was typed, also if the console was restarted meanwhile.
+        g.shows_input = bool(request.form)
 
         # The token becomes a cookie, which takes it out of the address bar.
         if request.method == "GET" and _matches(request.args.get("token", ""), options.token):

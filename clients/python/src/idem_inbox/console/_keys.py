@@ -1,25 +1,26 @@
 """Keys of incoming and outgoing messages: listing them, finding one, and dismissing its line."""
-from typing import LiteralString
-
 from flask import Blueprint, abort, flash, redirect, render_template, request, url_for
 from werkzeug import Response
 
 from ._content import OF_MESSAGE
 from ._database import Database, Row, connect
-from ._lines import OF_KEY, are_readable
+from ._lines import OF_KEY
 from ._paging import ONE_PAGE, paging
 from ._problem import Problem
 
 pages = Blueprint("keys", __name__)
 
 INCOMING = """
-    SELECT consumer, key, message_id, state, cause, since, waiting, NULL::uuid AS outgoing_id
+    SELECT consumer, key, message_id, state, cause, since, due_at, waiting,
+           NULL::uuid AS outgoing_id
     FROM idem_lines"""
 
 OUTGOING = """
-    SELECT consumer, ordering_key AS key, message_id::text, state, cause, since, waiting,
+    SELECT consumer, ordering_key AS key, message_id::text, state, cause, since, due_at, waiting,
            id AS outgoing_id
     FROM idem_ordering_keys"""
+
+ALL_KEYS = f"{INCOMING} UNION ALL {OUTGOING}"
 
 HAS_FAILED = "state IN ('parked', 'retrying')"
 
@@ -42,26 +43,18 @@ WHOLE_LINE = f"""
 DISMISS = "SELECT idem_dismiss_line(%(consumer)s, %(key)s, %(until)s) AS dismissed"
 
 
-def _all_keys(database: Database) -> LiteralString:
-    return f"{INCOMING} UNION ALL {OUTGOING}" if database.has_ordering_keys else INCOMING
-
-
 def find(database: Database, key: str) -> list[Row]:
     """The first message of each line and outgoing queue that has this key."""
-    if not are_readable(database):
-        return []
-    keys = _all_keys(database)
     if not database.reads_contents:
-        return database.rows(OF_ANY_CONSUMER.format(keys=keys), key=key)
+        return database.rows(OF_ANY_CONSUMER.format(keys=ALL_KEYS), key=key)
     # The indexes begin with the consumer, which a monitor cannot list.
     return [row for consumer in database.rows("SELECT name FROM idem_consumer ORDER BY name")
-            for row in database.rows(ONE_KEY.format(keys=keys), consumer=consumer.name, key=key)]
+            for row in database.rows(ONE_KEY.format(keys=ALL_KEYS), consumer=consumer.name,
+                                     key=key)]
 
 
 def sent_with(database: Database, message: dict[str, str]) -> list[Row]:
     """The same for up to ten keys of what a message has sent, beginning with those that fail."""
-    if not database.has_ordering_keys:
-        return []
     return [row for sent in database.rows(SENT_WITH, **message)
             for row in database.rows(ONE_KEY.format(keys=OUTGOING), consumer=message["consumer"],
                                      key=sent.ordering_key)]
@@ -73,9 +66,7 @@ def _line_key() -> dict[str, str]:
 
 @pages.get("/keys")
 def show() -> str:
-    database = connect()
-    query = LONGEST.format(keys=_all_keys(database))
-    queues = database.rows(query, **paging()) if are_readable(database) else []
+    queues = connect().rows(LONGEST.format(keys=ALL_KEYS), **paging())
     return render_template("keys.html", queues=queues, **paging())
 
 

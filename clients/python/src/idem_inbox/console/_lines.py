@@ -20,10 +20,10 @@ NEIGHBORS = f"""
            count(*) FILTER (WHERE place > %(place)s) AS behind
     FROM idem_keyed_letters WHERE {OF_KEY}"""
 
-FIRST = f"SELECT message_id, state FROM idem_lines WHERE {OF_KEY}"
+FIRST = f"SELECT message_id, state, due_at FROM idem_lines WHERE {OF_KEY}"
 
 FOLLOWING = f"""
-    SELECT message_id, state, since FROM idem_keyed_letters
+    SELECT message_id, state, due_at, since FROM idem_keyed_letters
     WHERE {OF_KEY} AND place > %(place)s ORDER BY place LIMIT {MOST_LISTED}"""
 
 BY_CAUSE = """
@@ -45,14 +45,9 @@ class Line:
     following: list[Row]
 
 
-def are_readable(database: Database) -> bool:
-    """An inbox of version 1.4 has no keys."""
-    return {"idem_lines", "idem_keyed_letters"} <= database.grants
-
-
 def line_of(database: Database, message: dict[str, str]) -> Line | None:
     """None unless the message is an open letter with a key."""
-    own = database.row(OWN_PLACE, **message) if are_readable(database) else None
+    own = database.row(OWN_PLACE, **message)
     if own is None:
         return None
     position = {"consumer": message["consumer"], "key": own.key, "place": own.place}
@@ -63,12 +58,12 @@ def line_of(database: Database, message: dict[str, str]) -> Line | None:
 
 def stored_key(database: Database, message: dict[str, str]) -> str | None:
     """Also that of a settled letter. It needs an operator's grants."""
-    letter = database.row(STORED_KEY, **message) if are_readable(database) else None
+    letter = database.row(STORED_KEY, **message)
     return letter.key if letter else None
 
 
 def waiting_by_cause(database: Database, consumer: str | None) -> dict[tuple[str, str, str], Row]:
     """Indexed by consumer, entry and cause, as idem_causes is."""
     return {(row.consumer, entry, row.cause): row
-            for entry, view in VIEWS.items() if view in database.grants
+            for entry, view in VIEWS.items()
             for row in database.rows(BY_CAUSE.format(view=view), consumer=consumer)}

@@ -2,7 +2,7 @@
 from flask import Blueprint, Response, abort, flash, redirect, render_template, request, url_for
 from werkzeug import Response as Redirect
 
-from . import _content, _effects, _keys, _lines, _repeating, _unknown, _unsent
+from . import _bulk_decisions, _content, _effects, _keys, _lines, _unknown, _unsent
 from ._database import SETTLE, Database, connect
 from ._problem import Problem
 
@@ -28,8 +28,9 @@ STORED_BY = """
 
 # Only mismatches can be many, so they come last.
 ENTRIES = """
-    SELECT entry, reason, state, error, since, failures, due_at, deliveries, attempt,
-           role, application_name, client_addr, resolve, {effect_error}
+    SELECT message_id, entry, reason, state, error, since, failures, due_at, deliveries, attempt,
+           role, application_name, client_addr, resolve, effect_error,
+           CASE entry WHEN 'unsent' THEN cause END AS cause
     FROM idem_attention WHERE consumer = %(consumer)s AND message_id = %(id)s
     ORDER BY reason = 'mismatch', entry LIMIT 50"""
 
@@ -96,7 +97,7 @@ def message_url(watch: bool = False) -> str:
 
 def _consumers_of(database: Database, message_id: str) -> list[str]:
     rows = database.rows(STORED_BY if database.reads_contents else LISTED_BY, id=message_id)
-    if not database.reads_contents and _lines.are_readable(database):
+    if not database.reads_contents:
         rows += database.rows(LINED_UP_BY, id=message_id)
     return sorted({row.consumer for row in rows})
 
@@ -124,11 +125,7 @@ def find() -> Redirect | tuple[str, int]:
 def show() -> str:
     database = connect()
     key = message_key()
-    entries = database.rows(ENTRIES.format(effect_error=database.effect_error()), **key)
-    for entry in entries:
-        entry.is_overdue = entry.due_at and entry.due_at < database.now - _repeating.OVERDUE_AFTER
-        entry.awaits_repetition = (entry.entry == "unsent" and entry.state == "retrying" and
-                                   _repeating.is_named_in(database, key["consumer"], entry.error))
+    entries = database.rows(ENTRIES, **key)
     line = _lines.line_of(database, key)
     if not database.reads_contents:
         return render_template("message.html", key=key, entries=entries, line=line)
@@ -139,15 +136,15 @@ def show() -> str:
         chosen = contents[0].name if contents else None
     effect = _effects.unfinished_of(database, key)
     unknown = _unknown.find(database, key["consumer"]) if effect else []
-    awaiting = _effects.awaiting_answer(database, unknown)
     return render_template(
         "message.html", key=key, entries=entries, record=database.row(RECORD, **key),
         letter=database.row(LETTER, **key), outgoing=database.row(OUTGOING, **key),
         history=database.rows(HISTORY, **key), contents=contents, line=line,
         order_key=_lines.stored_key(database, key), queues=_keys.sent_with(database, key),
         sender=_effects.sender_of(database, key), effect=effect,
-        is_repeated=effect and _repeating.count_outgoing(database, unknown, key) > 0,
-        unknown=sum(row.message_id == key["id"] for row in awaiting),
+        is_repeated=effect and _effects.is_repeated(database, unknown, key),
+        unknown=sum(row.message_id == key["id"] for row in _unknown.failed_messages(unknown)),
+        bulk_decisions=_bulk_decisions.concerning(database, key),
         content=chosen and _content.load(database, key, chosen, _content.LARGEST_SHOWN))
 
 
@@ -165,6 +162,7 @@ def confirm() -> str:
     """Asks first, for a decision that cannot be undone."""
     database, key = connect(), message_key()
     entry, action = request.args["entry"], request.args["action"]
+    _effects.refuse_early_denial(database, {**key, "entry": entry}, action)
     skipped = _unsent.shown_failure(database, key) if action == "skip" else None
     if action == "skip" and skipped is None:
         raise _already_settled()
@@ -182,7 +180,9 @@ def settle() -> Redirect:
     # An outdated form must not skip a message that has failed since.
     if action == "skip" and not _unsent.is_stored(database, request.form["outgoing"]):
         raise _already_settled()
-    result = database.row(SETTLE, **message_key(), entry=request.args["entry"], action=action)
+    entry = {**message_key(), "entry": request.args["entry"]}
+    _effects.refuse_early_denial(database, entry, action)
+    result = database.row(SETTLE, **entry, action=action)
     if action == "skip" and _unsent.is_stored(database, request.form["outgoing"]):
         raise _already_settled()
     database.commit()

@@ -1,16 +1,17 @@
 """The first page: is anything wrong, and for whom?"""
 from bisect import bisect
-from collections import Counter
+from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from datetime import timedelta
 
 from flask import Blueprint, current_app, render_template
 
-from . import _repeating, _unknown
+from . import _unknown
 from ._database import Database, Row, connect
 from ._entries import IS_NEVER_TRIED, IS_OTHER_ATTEMPT
 from ._options import Options
+from ._states import states
 from ._unknown import UnknownEffect
 
 pages = Blueprint("overview", __name__)
@@ -22,21 +23,21 @@ AGE_LIMITS = [timedelta(minutes=10), timedelta(hours=1), timedelta(hours=6), tim
 
 # The bucket is an index into AGES. Effects with an unknown outcome are left out.
 FAILURES_BY_AGE = f"""
-    SELECT width_bucket(now() - since, %(limits)s::interval[]) AS bucket,
+    SELECT consumer, width_bucket(now() - since, %(limits)s::interval[]) AS bucket,
            count(*) FILTER (WHERE state IS DISTINCT FROM 'retrying') AS undecided,
-           count(*) FILTER (WHERE state = 'retrying') AS retrying
+           count(*) FILTER (WHERE state = 'retrying') AS scheduled,
+           count(*) FILTER (WHERE state = 'retrying' AND due_at <= now()) AS due
     FROM idem_attention WHERE entry <> 'unsent' AND (attempt IS NULL OR {IS_OTHER_ATTEMPT})
-    GROUP BY 1"""
+    GROUP BY 1, 2"""
 
-# Those that have failed, and those that nobody has even tried to publish for a long time.
-OUTGOING = f"""
-    SELECT coalesce(sum(messages), 0)::bigint AS failed, coalesce(sum(parked), 0)::bigint AS parked,
-           coalesce(sum(due) FILTER (WHERE consumer = ANY (%(unserved)s::text[])), 0)::bigint
-               AS overdue,
-           (SELECT count(*) FROM idem_attention WHERE {IS_NEVER_TRIED}) AS untried
-    FROM idem_causes WHERE entry = 'unsent'"""
+FAILED_OUTGOING = """
+    SELECT consumer, entry, sum(messages)::bigint AS messages, sum(parked)::bigint AS parked,
+           sum(due)::bigint AS due
+    FROM idem_causes WHERE entry = 'unsent' GROUP BY consumer, entry"""
 
-# The view's column "held" is missing in version 1.4.
+# Nobody has even tried to publish these for a long time.
+UNTRIED = f"SELECT count(*) FROM idem_attention WHERE {IS_NEVER_TRIED}"
+
 BACKLOG = f"""
     SELECT b.*, coalesce(attempts, 0) AS unfinished, least(oldest_at, since) AS oldest
     FROM idem_backlog b LEFT JOIN (
@@ -55,34 +56,30 @@ def _check_health(options: Options) -> list[Row]:
         return database.rows("SELECT * FROM idem_health() ORDER BY status")
 
 
-def _set_apart(backlog: list[Row], effects: list[UnknownEffect]) -> None:
-    """Counts each consumer's effects as "unknown", and their messages no longer as unsent."""
+def _set_apart(backlog: list[Row], effects: list[UnknownEffect], failures: list[Row]) -> None:
+    """Counts each consumer's "unknown" effects and "stuck" letters, and those nowhere else."""
     unknown = Counter(effect.consumer for effect in effects)
     messages = Counter(row.consumer for effect in effects for row in effect.messages)
+    stuck: Counter[str] = Counter()
+    for group in failures:
+        stuck[group.consumer] += group.stuck
     for row in backlog:
-        row.unknown = unknown[row.consumer]
+        row.unknown, row.stuck = unknown[row.consumer], stuck[row.consumer]
         row.unsent = max(row.unsent - messages[row.consumer], 0)
+        row.retrying = max(row.retrying - row.stuck, 0)
 
 
-def _unserved_senders(database: Database, backlog: list[Row]) -> list[str]:
-    """Those for which a relay should long have acted, or all if the inbox is too old to tell."""
-    overdue = database.now - _repeating.OVERDUE_AFTER
-    return [row.consumer for row in backlog if not hasattr(row, "unsent_due_at")
-            or row.unsent_due_at and row.unsent_due_at < overdue]
-
-
-def _count_outgoing(database: Database, effects: list[UnknownEffect],
-                    backlog: list[Row]) -> tuple[int, int]:
+def _count_outgoing(database: Database, effects: list[UnknownEffect]) -> tuple[int, int]:
     """Returns how many outgoing messages are stuck, and how many are only being retried."""
-    outgoing = database.row(OUTGOING, unserved=_unserved_senders(database, backlog),
-                            **_unknown.other_entries(effects))
-    if database.reads_contents:
-        retried = _repeating.count_outgoing(database, effects)
-    else:
-        # This role cannot tell a running repetition from any other message that has a try ahead.
-        retried = max(outgoing.failed - outgoing.parked - len(effects) - outgoing.overdue, 0)
-    stuck = outgoing.failed + outgoing.untried - retried - len(_unknown.failed_messages(effects))
-    return max(stuck, 0), retried
+    unknown = defaultdict(list)
+    for row in _unknown.failed_messages(effects):
+        unknown[row.consumer].append(row)
+    stuck, retried = database.row(UNTRIED, **_unknown.other_entries(effects)).count, 0
+    for group in database.rows(FAILED_OUTGOING):
+        states().divide(group, unknown[group.consumer])
+        stuck += group.parked + group.stuck
+        retried += group.retrying
+    return stuck, retried
 
 
 @pages.get("/")
@@ -96,18 +93,25 @@ def show() -> str:
         others = _unknown.other_entries(effects)
         failures = database.rows(FAILURES_BY_AGE, limits=AGE_LIMITS, **others)
         backlog = database.rows(BACKLOG, **others)
-        outgoing, outgoing_retried = _count_outgoing(database, effects, backlog)
-        # An inbox of version 1.4 lacks the view.
-        failing = database.rows(FAILING) if "idem_failing_consumers" in database.grants else []
-    _set_apart(backlog, effects)
+        outgoing, outgoing_retried = _count_outgoing(database, effects)
+        failing = database.rows(FAILING)
+        undecided: Counter[int] = Counter()
+        stuck: Counter[int] = Counter()
+        retrying: Counter[int] = Counter()
+        for group in failures:
+            group.stuck = states().count_stuck(group.consumer, "letter", group.due)
+            undecided[group.bucket] += group.undecided
+            stuck[group.bucket] += group.stuck
+            retrying[group.bucket] += group.scheduled - group.stuck
+    _set_apart(backlog, effects, failures)
 
-    undecided = Counter({row.bucket: row.undecided for row in failures})
-    retrying = Counter({row.bucket: row.retrying for row in failures})
     unknown = Counter(bisect(AGE_LIMITS, database.now - effect.since) for effect in effects)
+    waiting = undecided + unknown + stuck
     return render_template(
         "overview.html", health=health.result(), backlog=backlog, failing=failing,
-        outgoing=outgoing, outgoing_retried=outgoing_retried,
+        outgoing=outgoing, outgoing_retried=outgoing_retried, stuck=stuck.total(),
+        # Without an error, a monitor cannot tell which outgoing message is an effect's.
+        overlaps=not database.reads_contents and any(each.effect_error is None for each in effects),
         unknown=len(effects), undecided=undecided.total(), retrying=retrying.total(),
-        by_age=[(age, undecided[bucket] + unknown[bucket], retrying[bucket])
-                for bucket, age in enumerate(AGES)],
-        tallest=max((undecided + unknown + retrying).values(), default=0))
+        by_age=[(age, waiting[bucket], retrying[bucket]) for bucket, age in enumerate(AGES)],
+        tallest=max((waiting + retrying).values(), default=0))

@@ -1,7 +1,8 @@
 """Reads idempotency keys from what an operator has copied out of a provider's log."""
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
+from functools import cached_property
 from uuid import UUID
 
 from ._unknown import RECORD_PREFIX
@@ -19,11 +20,24 @@ NOISE = re.compile("[\0\ufffd\ufeff]")
 
 
 @dataclass
+class MatchedLine:
+    number: int  # among the lines that are not empty
+    text: str
+    keys: set[str]
+
+
+@dataclass
 class Match:
-    keys: set[str]  # those of the wanted keys that were pasted
+    matched: list[MatchedLine]  # the lines that have wanted keys
+    omitted: list[MatchedLine]  # those that the operator has left out
     uuids: set[str]  # all that were pasted, as the runners write them
     lines: list[str]
     unread: list[str]  # the lines in which no key was recognized
+
+    @cached_property
+    def keys(self) -> set[str]:
+        """Those of the wanted keys that count as accepted."""
+        return {key for line in self.matched for key in line.keys}
 
     def other_readings(self) -> set[str]:
         """What may be keys of the application's own, besides those UUIDs."""
@@ -41,7 +55,7 @@ def _readings(line: str) -> list[str]:
     return [line, bare, bare.rpartition("@")[0]]
 
 
-def match(text: str, wanted: Iterable[str]) -> Match:
+def match(text: str, wanted: Iterable[str], omitted: Collection[int] = ()) -> Match:
     """Finds a UUID anywhere in a line. Any other key must have the line to itself.
 
     Otherwise the key "250" would match every line that reports "250 OK".
@@ -55,14 +69,17 @@ def match(text: str, wanted: Iterable[str]) -> Match:
             others.add(key)
 
     lines = list(filter(None, map(str.strip, NOISE.sub("", GAP.sub("\n", text)).splitlines())))
-    found = Match(set(), set(), lines, [])
-    for line in lines:
+    found = Match([], [], set(), lines, [])
+    for number, line in enumerate(lines, 1):
+        keys: set[str] = set()
         if whole := next((key for key in _readings(line) if key in others), None):
-            found.keys.add(whole)
-        elif pasted := KEY_IN_LOG.findall(line.lower()):
-            found.uuids.update(map(_canonical, pasted))
+            keys.add(whole)
+        elif pasted := set(map(_canonical, KEY_IN_LOG.findall(line.lower()))):
+            found.uuids |= pasted
+            keys.update(key for uuid in pasted for key in uuids.get(uuid, ()))
         else:
             found.unread.append(line)
-    for uuid in found.uuids & uuids.keys():
-        found.keys |= uuids[uuid]
+        if keys:
+            kind = found.omitted if number in omitted else found.matched
+            kind.append(MatchedLine(number, line, keys))
     return found

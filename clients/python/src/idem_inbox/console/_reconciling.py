@@ -60,9 +60,6 @@ class Comparison:
 
 def _connect() -> Database:
     database = connect()
-    if not database.has_ordering_keys:
-        raise Problem(409, "This inbox is too old to settle effects together",
-                      "Update it to version 1.6 or later, or settle each effect on its own page.")
     if not (database.reads_contents and database.may_call("idem_settle", request.args["consumer"])):
         raise Problem(403, "This role cannot settle these effects",
                       "That needs an operator who acts for their consumer, on a writable server.")
@@ -78,8 +75,10 @@ def _compare(database: Database) -> Comparison:
     consumer = request.args["consumer"]
     effects = [effect for effect in _unknown.find(database, consumer)
                if effect.name == request.args.get("name")]
-    pasted = _pasted_keys.match(request.form.get("keys", ""), (effect.key for effect in effects))
-    is_foreign = not (pasted.keys or _is_any_recorded(database, consumer, pasted.uuids)
+    pasted = _pasted_keys.match(request.form.get("keys", ""), (effect.key for effect in effects),
+                                set(request.form.getlist("omit", type=int)))
+    is_foreign = not (pasted.keys or pasted.omitted
+                      or _is_any_recorded(database, consumer, pasted.uuids)
                       or _is_any_recorded(database, consumer, pasted.other_readings()))
     return Comparison(pasted, [effect for effect in effects if effect.key in pasted.keys],
                       [effect for effect in effects if effect.key not in pasted.keys], is_foreign)
@@ -112,9 +111,9 @@ def _confirmed() -> Attempts:
     return attempts if isinstance(attempts, dict) and attempts else abort(400)
 
 
-def _settle(database: Database, effects: list[UnknownEffect], action: str, report: str) -> str:
+def _settle(database: Database, effects: list[UnknownEffect], confirmed: Attempts, action: str,
+            report: str) -> str:
     """Settles the effects that the operator has confirmed, unless they have a new attempt."""
-    confirmed = _confirmed()
     attempts = {effect.id: effect.attempt for effect in _unknown.in_lock_order(effects)
                 if confirmed.get(effect.id) == effect.attempt}
     settled = database.row(SETTLE_ALL, consumer=request.args["consumer"], action=action,
@@ -179,7 +178,14 @@ def compare() -> str:
 @pages.post("/done")
 def record_done() -> Response | str:
     database = _connect()
-    report = _settle(database, _compare(database).matching, "done", "Recorded {} as done.")
+    compared, confirmed = _compare(database), _confirmed()
+    omitted_keys = {key for line in compared.pasted.omitted for key in line.keys}
+    left_out = confirmed.keys() & {each.id for each in compared.others if each.key in omitted_keys}
+    report = _settle(database, compared.matching,
+                     {record: confirmed[record] for record in confirmed.keys() - left_out},
+                     "done", "Recorded {} as done.")
+    if left_out:
+        report += f" Left out {len(left_out):,}."
     left = _compare(database)
     page = _preview(left, report=report) if left.matching or left.others else None
     database.commit()
@@ -211,7 +217,7 @@ def redo() -> Response:
     compared = _compare(database)
     # A lease can be renewed without a new attempt, so the period is checked again.
     covered = _covered(compared.others, *_period(database, compared))
-    report = _settle(database, covered, "redo", "{} will be performed again.")
+    report = _settle(database, covered, _confirmed(), "redo", "{} will be performed again.")
     database.commit()
     flash(report)
     return redirect(url_for("causes.show_all"), 303)

@@ -1,5 +1,6 @@
 """Puts the pages together and serves them."""
 import os
+import secrets
 import signal
 import socket
 import sys
@@ -22,11 +23,13 @@ from . import (
     _mismatches,
     _overview,
     _reconciling,
+    _resubmission,
 )
 from ._database import Database, disconnect
 from ._error_text import with_line_breaks
 from ._options import TOKEN_VARIABLE, Options
 from ._problem import Problem, explain
+from ._states import states
 
 # Well above the largest body, so that the database gets to explain its own limit.
 LARGEST_REQUEST = 64 * 1024 * 1024
@@ -69,12 +72,14 @@ def create_app(options: Options, port: int) -> Flask:
         relative=relative_time, of=count_of, number="{:,}".format,
         readable=lambda error: with_line_breaks(g.database.readable(error)),
         utc=lambda moment: moment.astimezone(UTC).strftime("%Y-%m-%d %H:%M:%S UTC"))
+    app.jinja_env.globals.update(states=states, random_token=secrets.token_urlsafe)
     app.jinja_env.tests.update(
         settleable=lambda entry: g.database.may_call("idem_settle", entry.consumer))
     _guard.install(app, options, port)
     for module in (_overview, _causes, _dismissals, _effects, _keys, _message, _mismatches,
                    _correction, _reconciling):
         app.register_blueprint(module.pages)
+    _resubmission.install(app)
     for kind in (Problem, psycopg.Error, HTTPException):
         app.register_error_handler(kind, show_problem)
     app.teardown_appcontext(disconnect)

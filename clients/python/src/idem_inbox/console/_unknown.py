@@ -1,7 +1,9 @@
 """Finds the effects whose unknown outcome needs a decision, with their outgoing messages."""
+import re
 from collections import Counter
 from dataclasses import dataclass, field
 from datetime import datetime
+from types import SimpleNamespace
 
 from ._content import MARKER_PREFIX, Content
 from ._database import Database, Row
@@ -13,6 +15,7 @@ RECORD_ID = "'effect:' || coalesce(headers #>> '{$idem_send,idempotency_key}', i
 LONGEST_EXCERPT = 160
 # It follows the record's id in an error. The format is that of outbox/unknown_outcomes.py.
 MAY_REPEAT = " is unknown. A runner may repeat"
+NAMED_RECORD = re.compile("outcome of (effect:.*?) is unknown")
 
 # If a restore has carried an attempt over, its fingerprint says when it really began.
 CARRIED_START = """
@@ -20,7 +23,7 @@ CARRIED_START = """
          THEN substring(encode(fingerprint, 'escape') FROM '^began (.*)')::timestamptz END"""
 
 EXPIRED = f"""
-    SELECT consumer, message_id::text AS id, attempt, since, {{effect_error}}
+    SELECT consumer, message_id::text AS id, attempt, since, effect_error
     FROM idem_attention
     WHERE {IS_UNKNOWN_EFFECT} AND {OF_CONSUMER}"""
 
@@ -37,6 +40,14 @@ OUTGOING = f"""
         record_id = ANY (%(ids)s::text[]) OR strpos(error, record_id) > 0 AND
         (parked OR strpos(error, record_id || '{MAY_REPEAT}') = 0))
     ORDER BY stored_at"""
+
+# A monitor cannot read the outbox, but an effect's error is that of its outgoing message.
+CAUSES_OF_ERRORS = """
+    SELECT error, idem_cause(error) AS cause FROM unnest(%(errors)s::text[]) error"""
+
+PARKED_ERRORS = f"""
+    SELECT consumer, error FROM idem_attention
+    WHERE entry = 'unsent' AND state = 'parked' AND {OF_CONSUMER}"""
 
 # OFFSET makes it a lookup for each id. A join could read every record.
 UNFINISHED = f"""
@@ -76,6 +87,7 @@ class UnknownEffect:
     # None are known if they were deleted, a restore has lost them, or the role cannot read them.
     # Reprocessing adds another.
     messages: list[Row] = field(default_factory=list)
+    presumed_message: Row = None  # what a monitor can tell of the one that has failed
     excerpt: Excerpt | None = None
 
     @property
@@ -102,9 +114,28 @@ def _unfinished(database: Database, records: list[tuple[str, str]]) -> list[Row]
                          ids=[record_id for _, record_id in records])
 
 
+def named_in(error: str | None) -> str | None:
+    """The id of the effect's record that an outgoing message's error names."""
+    found = NAMED_RECORD.search(error or "")
+    return found[1] if found else None
+
+
+def _presume_messages(database: Database, consumer: str | None,
+                      effects: list[UnknownEffect]) -> None:
+    errors = list({effect.effect_error for effect in effects})
+    causes = {row.error: row.cause for row in database.rows(CAUSES_OF_ERRORS, errors=errors)}
+    parked = {(row.consumer, named_in(row.error))
+              for row in database.rows(PARKED_ERRORS, consumer=consumer)}
+    for effect in effects:
+        is_parked = (effect.consumer, effect.id) in parked
+        effect.presumed_message = SimpleNamespace(
+            consumer=effect.consumer, message_id=None, cause=causes[effect.effect_error],
+            is_parked=is_parked, is_due=not is_parked)
+
+
 def find(database: Database, consumer: str | None) -> list[UnknownEffect]:
     """The oldest come first."""
-    expired = database.rows(EXPIRED.format(effect_error=database.effect_error()), consumer=consumer)
+    expired = database.rows(EXPIRED, consumer=consumer)
     found = {(row.consumer, row.id): UnknownEffect(**vars(row)) for row in expired}
     if database.reads_contents:
         outgoing = database.rows(OUTGOING, consumer=consumer, ids=[each for _, each in found])
@@ -116,6 +147,8 @@ def find(database: Database, consumer: str | None) -> list[UnknownEffect]:
         for row in outgoing:
             if effect := found.get((row.consumer, row.record_id)):
                 effect.messages.append(row)
+    elif with_errors := [each for each in found.values() if each.effect_error is not None]:
+        _presume_messages(database, consumer, with_errors)
     return sorted(found.values(), key=lambda effect: (effect.since, effect.consumer, effect.id))
 
 
@@ -127,7 +160,8 @@ def in_lock_order(effects: list[UnknownEffect]) -> list[UnknownEffect]:
 
 def failed_messages(effects: list[UnknownEffect]) -> list[Row]:
     """Their outgoing messages that idem_causes counts."""
-    return [row for effect in effects for row in effect.messages if row.cause is not None]
+    return [row for effect in effects for row in [*effect.messages, effect.presumed_message]
+            if row and row.cause is not None]
 
 
 def other_entries(effects: list[UnknownEffect]) -> dict[str, list[str]]:
