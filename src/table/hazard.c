@@ -552,7 +552,10 @@ check_member_relation(Search *search, Oid relation, Oid private_schema)
 	check_table(search, relation,
 				search->wants_all && get_rel_relkind(relation) == RELKIND_RELATION && has_triggers(relation));
 
-	/* The private functions write through these views, which nothing locks beforehand. */
+	/*
+	 * The private functions write through these views, which nothing locks
+	 * beforehand.
+	 */
 	if (get_rel_namespace(relation) == private_schema)
 	{
 		check_privilege(search, ADDRESS(RelationRelationId, relation), ACL_TRIGGER, "TRIGGER");
@@ -596,16 +599,17 @@ check_members(Search *search, bool with_relations)
 
 /* The first hazard, or NULL. */
 static const IdemHazard *
-answer(Question question)
+first_hazard(Scope scope, Oid role, Oid table)
 {
-	Search		search = {.role = question.role,.table = question.table,.lockmode = RowExclusiveLock};
+	Question	question = {scope, role, table};
+	Search		search = {.role = role,.table = table,.lockmode = RowExclusiveLock};
 	uint64		changes = catalog_changes;
 	MemoryContext scratch;
 	MemoryContext caller;
 
 	for (int i = 0; i < ncleared; i++)
 	{
-		if (cleared[i].scope == question.scope && cleared[i].role == question.role && cleared[i].table == question.table)
+		if (cleared[i].scope == scope && cleared[i].role == role && cleared[i].table == table)
 			return NULL;
 	}
 
@@ -613,10 +617,10 @@ answer(Question question)
 	scratch = AllocSetContextCreate(CurrentMemoryContext, "idem_inbox hazards", ALLOCSET_DEFAULT_SIZES);
 	caller = MemoryContextSwitchTo(scratch);
 	search.extension = get_extension_oid("idem_inbox", false);
-	if (OidIsValid(question.table))
-		check_table(&search, question.table, question.scope == SCOPE_WRITE);
+	if (OidIsValid(table))
+		check_table(&search, table, scope == SCOPE_WRITE);
 	else
-		check_members(&search, question.scope == SCOPE_MEMBERS);
+		check_members(&search, scope == SCOPE_MEMBERS);
 	MemoryContextSwitchTo(caller);
 	if (search.hazards != NIL)
 		return linitial(search.hazards);
@@ -638,7 +642,7 @@ idem_table_hazard(Oid table, Oid role, bool writes)
 {
 	if (writes)
 		LockRelationOid(table, RowExclusiveLock);
-	return answer((Question) {writes ? SCOPE_WRITE : SCOPE_READ, role, table});
+	return first_hazard(writes ? SCOPE_WRITE : SCOPE_READ, role, table);
 }
 
 /*
@@ -649,7 +653,7 @@ idem_table_hazard(Oid table, Oid role, bool writes)
 const IdemHazard *
 idem_member_hazard(Oid role, bool with_relations)
 {
-	return answer((Question) {with_relations ? SCOPE_MEMBERS : SCOPE_ROUTINES, role, InvalidOid});
+	return first_hazard(with_relations ? SCOPE_MEMBERS : SCOPE_ROUTINES, role, InvalidOid);
 }
 
 /* Every hazard for a role, for idem_health(); some occur twice. */

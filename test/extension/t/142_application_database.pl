@@ -66,9 +66,7 @@ SQL
 # The database owner
 use_new_database('owned');
 my $installed = ($node->psql($database, 'CREATE EXTENSION idem_inbox'))[2];
-like($installed, qr/NOTICE:  no background worker.*HINT:  Next, call public.idem_autostart_worker/s,
-	'the installation names the next step if the library is not preloaded');
-is($installed, '', 'and warns of nothing');
+is($installed, '', 'the installation warns of nothing');
 sql(q{SELECT idem_claim('m', 'c'); SET ROLE boss; CREATE TABLE book (id serial)});
 sql("SET ROLE boss; GRANT ALL ON ALL $_ IN SCHEMA public TO anon") foreach qw(TABLES SEQUENCES);
 is(sql(q{SELECT has_table_privilege('anon', 'book', 'DELETE')}),

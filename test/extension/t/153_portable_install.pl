@@ -166,12 +166,13 @@ is( as('NONE', "SET search_path = shared; CREATE FUNCTION idem_seen(own bool) RE
 my $open_to_anon = q{
 	SELECT proname FROM pg_proc
 	WHERE pronamespace = '"My inbox"'::regnamespace AND has_function_privilege('anon', oid, 'EXECUTE')
+	  AND (prosecdef OR NOT starts_with(proname, '_idem_setup_'))
 	UNION ALL
 	SELECT relname FROM pg_class, aclexplode(relacl)
 	WHERE relnamespace = '"My inbox"'::regnamespace AND grantee NOT IN (relowner, 'pg_monitor'::regrole)};
 is( as('NONE', "SELECT DISTINCT * FROM ($open_to_anon) o ORDER BY 1"),
 	'idem_body_text idem_cause idem_cloudevent_id idem_error_text idem_fingerprint idem_short_id idem_text',
-	'default privileges open nothing but the pure functions');
+	'default privileges open nothing but the pure functions, and the steps of idem_setup() that run as their caller');
 is(as('anon', "SELECT idem_claim('m', 'c')"), '42501', 'a role without grants cannot claim');
 
 as('installer', "GRANT EXECUTE ON FUNCTION idem_claim, idem_complete, idem_result TO app;
@@ -201,6 +202,7 @@ SELECT format('%s %s(%s);', CASE prokind WHEN 'p' THEN 'CALL' ELSE 'SELECT' END,
 							WHEN name = 'dismissed_at' THEN 'now()' ELSE '''1''' END, ', ')
 	 FROM unnest(proargnames[:greatest(pronargs - pronargdefaults, array_position(proargnames, 'consumer'))]) name))
 FROM pg_proc WHERE pronamespace = '"My inbox"'::regnamespace AND proname ~ '^idem' AND 'consumer' = ANY (proargnames)
+  AND obj_description(oid, 'pg_proc') !~ '^internal: removed'
 SQL
 my (undef, undef, $errors) = $node->psql('postgres', "SET ROLE other; $path @calls", on_error_stop => 0);
 cmp_ok(scalar @calls, '>', 20, 'the functions were found');

@@ -57,7 +57,7 @@ sub dump_restores
 # The referenced table and columns, ON DELETE, and the harm in each edition.
 my @keys = (
 	[ 'record', 'consumer_id, message_id', 'NO ACTION', extension => 'fails', portable => 'fails' ],
-	[ 'record', 'consumer_id, message_id', 'CASCADE', extension => 'deletes', portable => 'none' ],
+	[ 'record', 'consumer_id, message_id', 'CASCADE', extension => 'fails', portable => 'none' ],
 	[ 'resolution', 'resolved_at, consumer, message_id', 'NO ACTION', extension => 'fails', portable => 'fails' ],
 	[ 'resolution', 'resolved_at, consumer, message_id', 'CASCADE', extension => 'none', portable => 'none' ],
 	[ 'letter', 'consumer_id, message_id, superseded', 'RESTRICT', extension => 'fails', portable => 'fails' ],

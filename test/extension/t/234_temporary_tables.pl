@@ -27,7 +27,7 @@ my @inbox_calls = (
 	[ 'idem_reset()', '' ],
 	[ "idem_set_min_retention('20 days')", '' ],
 	[ "idem_set_retention('30 days')", '' ],
-	[ "idem_setup('{mine,another}', 'app', guards => true)", '' ],
+	[ "idem_setup('{mine,another}', 'app', guards => true)", 'NULL' ],
 	[ 'idem_use_citus()', 'ERROR:  42704', commits => 1 ]);
 
 # Some work is left until the commit, which the other calls never reach.
@@ -51,6 +51,7 @@ my $subjects = <<'SQL';
 SELECT DISTINCT proname FROM pg_proc
 WHERE proname ~ '^idem_(?!health_)' AND prorettype::regtype::text !~ 'trigger'
   AND (prosecdef OR provolatile = 'v' AND obj_description(oid, 'pg_proc') !~ '^internal')
+  AND obj_description(oid, 'pg_proc') !~ '^internal: removed'
 SQL
 
 my $node = IdemConsumerCalls::new_node();

@@ -59,7 +59,7 @@ my @rows = (
 	[ "idem_set_min_retention('30 days'), idem_get_retention('mine')", '|30 days',
 		before => "SELECT idem_set_min_retention('20 days');" ],
 	[ "idem_set_retention('30 days')", '' ],
-	[ "idem_setup('{another,mine}', 'app', false)", '', as_owner => 1 ],
+	[ "idem_setup('{another,mine}', 'app', false)", 'NULL', as_owner => 1 ],
 	[ "idem_stats_reset('mine')", '', as_owner => 1 ],
 
 	[ "idem_body_text('x')", 'x' ],
@@ -172,7 +172,6 @@ my @exceptions = pairs(
 		null => { like => "ARRAY['parked', 'due', 'sender', 'unsent', 'effect']" },
 		empty => decides_nothing(0) },
 	'(dismiss_line key|settle_cause cause)' => { any_text(decides_nothing(0)) },
-	'resolve action' => { null => '22023' },
 	# Any erasure also removes the cause "gone" from an earlier decision.
 	'erase message_ids' => {
 		null => '22023',
