@@ -19,7 +19,7 @@
  *-------------------------------------------------------------------------
  */
 #include "table/hazard.h"
-#include "table/write_executor.h"
+#include "table/triggers.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"

@@ -39,6 +39,7 @@
  *-------------------------------------------------------------------------
  */
 #include "table/write_executor.h"
+#include "table/triggers.h"
 
 #include "access/heapam.h"
 #include "access/xact.h"

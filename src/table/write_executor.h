@@ -26,8 +26,6 @@ typedef struct IdemStatement
 	MemoryContext caller_context;
 } IdemStatement;
 
-extern bool idem_is_own_trigger(const Trigger *trigger);
-extern bool idem_has_user_triggers(Relation table);
 extern void idem_statement_begin(IdemStatement *statement, Relation table,
 								 HeapTuple old_row, HeapTuple new_row);
 extern void idem_statement_before_row(IdemStatement *statement, int columns);
