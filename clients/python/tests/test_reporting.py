@@ -52,7 +52,7 @@ def test_each_verdict_but_ack_is_logged(call, world, caplog):
 
 @pytest.mark.parametrize("consumer, schema, remedy", [
     ("c", None, "pass its schema"), ("c", "missing", "pass its schema"),
-    ("unregistered", SCHEMA, "idem_register")])
+    ("unregistered", SCHEMA, "Check the spelling")])
 def test_the_log_has_the_remedy(connection, caplog, consumer, schema, remedy):
     connection.execute("SET idem_inbox.auto_register = off")
     result = Inbox(connection, consumer, schema=schema, pause=0).process(Message("a"), print)

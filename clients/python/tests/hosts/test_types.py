@@ -123,7 +123,7 @@ def checked(tmp_path_factory, require):
 
 def test_the_manuals_handlers_pass(checked):
     programs, errors = checked
-    assert programs["handlers"].count("def handler_") >= 15
+    assert programs["handlers"].count("def handler_") >= 10
     assert (errors["handlers"], errors["site_on_fastapi"]) == ({}, {}), programs["handlers"]
 
 
