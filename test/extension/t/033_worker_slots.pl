@@ -63,16 +63,17 @@ is( $node->safe_psql('postgres', "SELECT idem_claim('m-1', 'c')"),
 	'claimed', 'the server starts without any worker');
 
 #
-# Not preloaded
+# Not preloaded, and turned off
 #
 $node->append_conf('postgresql.conf', 'max_worker_processes = 8');
 $node->append_conf('postgresql.conf', "shared_preload_libraries = ''");
+$node->append_conf('postgresql.conf', 'idem_inbox.worker = off');
 $node->restart;
 is( $node->safe_psql('postgres', "
 		SELECT idem_claim('m-2', 'c'); SELECT idem_claim('m-2', 'c');
 		SHOW idem_inbox.worker; SELECT count(*) FROM pg_stat_activity
 		WHERE backend_type LIKE 'idem_inbox%'"),
-	"claimed\nduplicate\non\n0", 'without preloading all but the worker is there');
+	"claimed\nduplicate\noff\n0", 'claims start no process');
 age($node, 'postgres');
 is($node->safe_psql('postgres', 'SELECT idem_maintain()'),
 	'expired', 'and maintenance is run by hand');
