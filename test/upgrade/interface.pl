@@ -1,5 +1,5 @@
 # In each edition, this build has the public functions, views, columns, settings and grants of
-# the last release, which is in $RELEASE_DIR.  Run by test/upgrade/run.
+# the last release, which is in $RELEASE_DIR, but for the differences listed here.  Run by test/upgrade/run.
 
 use strict;
 use warnings;
@@ -12,8 +12,22 @@ use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-# Patterns for the lines that the version in progress adds on purpose.  Nothing may go.
-my @additions = ();
+# The facts that the version in progress removes (-) and adds (+) on purpose.
+my %differences = (extension => <<'EXTENSION', portable => <<'PORTABLE');
+- setting idem_inbox.autostart bool off superuser
++ setting idem_inbox.autostart bool on superuser
+- setting idem_inbox.require_finish bool off user
++ setting idem_inbox.require_finish bool on user
+- setting idem_inbox.lone_claim enum warning {off,warning,error} user
+- setting idem_inbox.require_complete bool off user
+- function idem_health_maintenance  TABLE(status text, detail text, hint text) f v f u f
++ function idem_health_maintenance  TABLE(status text, detail text, hint text) f v f u t
++ column idem_generation 21 wait_kind text
++ column idem_generation 22 wait_hint text
+EXTENSION
++ column idem_setting 10 is_waived boolean
++ column idem_sweep 5 as_of timestamp with time zone
+PORTABLE
 
 my @kinds = qw(application consumer operator monitor backup replication test);
 my $node = IdemTest::new_node('main', preload => 1, extension => 0,
@@ -42,7 +56,7 @@ my $facts = q{
 	SELECT concat_ws(' ', 'label', enumtypid::regtype, enumsortorder, enumlabel) FROM pg_enum
 	UNION ALL
 	SELECT concat_ws(' ', 'setting', name, vartype, unit, boot_val, min_val, max_val, enumvals, context)
-	FROM pg_settings WHERE starts_with(name, 'idem_inbox.')
+	FROM pg_settings WHERE starts_with(name, 'idem_inbox.') AND EXISTS (SELECT FROM pg_extension WHERE extname = 'idem_inbox')
 	UNION ALL
 	SELECT concat_ws(' ', 'grant', privilege_type, 'on', object, 'to', grantee::regrole, is_grantable) FROM acl, aclexplode(items)};
 
@@ -72,15 +86,11 @@ foreach my $edition (sort keys %today)
 {
 	my ($before, $now) = ($released{$edition}, $today{$edition});
 	my %sorts = map { /^(\w+)/ => 1 } keys %$before;
-	my @added = grep { !$before->{$_} } sort keys %$now;
+	my @found = ((map {"- $_"} grep { !$now->{$_} } keys %$before), map {"+ $_"} grep { !$before->{$_} } keys %$now);
 
-	foreach my $pattern (@additions)
-	{
-		@added = grep { $_ !~ $pattern } @added;
-	}
-	is(join(' ', sort keys %sorts), 'column function grant label relation setting', "$edition: the release has facts of each sort");
-	is(join("\n", grep { !$now->{$_} } sort keys %$before), '', "$edition: nothing of the release has changed or gone");
-	is(join("\n", @added), '', "$edition: whatever is new is listed in \@additions");
+	is(join(' ', sort keys %sorts), 'column function grant label relation' . ($edition eq 'extension' ? ' setting' : ''),
+		"$edition: the release has facts of each sort");
+	IdemTest::same_lines(join("\n", @found), $differences{$edition}, "$edition: exactly the listed facts differ");
 }
 
 $node->stop;

@@ -73,13 +73,13 @@ copy('filled', $_) foreach qw(restored exported);
 install($_, IdemPortable::script()) foreach qw(filled restored);
 copy('filled', 'updated_restored');
 
-# The release's export lacks what later versions have added.
+# The inbox is moved without an update, so its export lacks what later versions have added.
 my $decisions = 'SELECT resolved_at, consumer, message_id, action, changed, role FROM idem_resolution ORDER BY 1';
 my $decided = $node->safe_psql('exported', $decisions);
 install('exported', join "\n", 'RESET ROLE; DROP VIEW paid; DROP FUNCTION was_seen; SET ROLE installer;',
-	(map { slurp_file("$ENV{RELEASE_DIR}/src/portable/$_.sql") } qw(export uninstall)),
+	(map { slurp_file(IdemPortable::path("portable/$_.sql")) } qw(export uninstall)),
 	IdemPortable::script(), slurp_file(IdemPortable::path('portable/import.sql')));
-is($node->safe_psql('exported', $decisions), $decided, "the release's export is imported with its decisions");
+is($node->safe_psql('exported', $decisions), $decided, 'its export is imported with its decisions');
 
 foreach my $database (qw(filled restored updated_restored))
 {

@@ -99,7 +99,8 @@ my @waiting = (
 	[ q{SELECT count(*) FROM idem_unsent_take('c')}, '0' ],
 	[ q{SELECT count(*) FROM idem_unsent_ready('old', 'c')}, '0' ],
 	[ q{SELECT idem_sent(ARRAY[gen_random_uuid()])}, '0' ],
-	[ q{SELECT idem_dead('j', 'c', 'why', '7'); SELECT idem_replay('c', ARRAY['j']), idem_claim_retry('j', 'c')}, 't 1|claimed' ],
+	[ q{SELECT idem_dead('j', 'c', 'why', '7'); SELECT idem_replay('c', ARRAY['j']), idem_claim_retry('j', 'c'), idem_complete()},
+		't 1|claimed|t' ],
 	[ q{SELECT idem_settle('k', 'c', 'letter', 'forget')}, 'f' ],
 	# These read idem_setting first, which can gain a column.
 	[ q{SELECT idem_get_retention('c')}, '14 days' ],
@@ -117,7 +118,7 @@ is(finish(shift @sessions), $_->[1], "after waiting: $_->[0]") foreach @waiting;
 my @scripts = (
 	q{SELECT idem_claim(:id, 'c'); SELECT idem_complete(result => '1')},
 	q{SELECT idem_claim(:id, 'c', max_wait => '1h'); SELECT idem_finish('1')},
-	q{SELECT idem_claim_position('s' || :client_id, :id, 'c'); SELECT idem_finish()},
+	q{SELECT idem_claim_position('s' || :client_id, :id, 'c', after => -1); SELECT idem_finish()},
 	q{SELECT idem_begin(:id, 'c'); SELECT idem_complete(:id, 'c', '1', 1)},
 	q{SELECT idem_result('old', 'c')},
 	q{SELECT idem_claim(:id, 'c'); SELECT idem_send('q', 'body'); SELECT idem_finish('1')},
