@@ -1,4 +1,4 @@
-// Sending from the application's own transaction, and what the notes leave of released behavior.
+// Sending from the application's own transaction, and what the notes leave of the headers.
 using System.Transactions;
 using Bookstore;
 using Dapper;
@@ -61,24 +61,6 @@ public abstract class RequestSendingTests(Edition edition) : RunnerBase(edition)
     }
 
     [Fact]
-    public async Task A_role_with_the_grants_of_release_1_5_sends_after_one_that_may_enqueue()
-    {
-        var role = $"sender_{Guid.NewGuid():N}";
-        await using var source = NpgsqlDataSource.Create(Server.Name);
-        await using var connection = await source.OpenConnectionAsync();
-        await using var transaction = await connection.BeginTransactionAsync();
-        await connection.ExecuteAsync($"""
-            CREATE ROLE {role}; SELECT {Edition.Quoted}.idem_grant('{role}', 'consumer');
-            REVOKE EXECUTE ON FUNCTION {Edition.Quoted}.idem_enqueue FROM {role}
-            """);
-        await connection.SendAsync(Name + " admin", "out", []);
-        await connection.ExecuteAsync($"SET LOCAL ROLE {role}");
-        var id = await connection.SendAsync(Name + " web", "out", [], properties: new() { OrderingKey = "k" });
-        Assert.Equal("k", await connection.ExecuteScalarAsync(
-            $"RESET ROLE; SELECT ordering_key FROM {Edition.Quoted}.idem_outbox WHERE id = '{id}'"));
-    }
-
-    [Fact]
     public async Task An_inbox_that_appears_on_the_search_path_takes_over()
     {
         await using var connection = await Server.Source.OpenConnectionAsync();
@@ -87,8 +69,6 @@ public abstract class RequestSendingTests(Edition edition) : RunnerBase(edition)
         await connection.ExecuteAsync($"""
             CREATE SCHEMA later; SET LOCAL search_path = later;
             CREATE FUNCTION idem_version() RETURNS text RETURN '';
-            CREATE FUNCTION idem_retry_take() RETURNS text RETURN '';
-            CREATE FUNCTION idem_send() RETURNS text RETURN '';
             CREATE FUNCTION idem_enqueue(text, text, bytea, jsonb) RETURNS uuid RETURN '{Guid.Empty}'::uuid
             """);
         Assert.Equal(Guid.Empty, await connection.SendAsync(Name, "out", []));

@@ -29,7 +29,7 @@ internal sealed class RetryLoop(
     private volatile bool isSuspectRunning;
 
     private volatile bool isTaking;
-    private int running;
+    private int running, processed;
     private long drainedAt, takenAt;
 
     // A try includes what its handler sends.
@@ -53,12 +53,11 @@ internal sealed class RetryLoop(
     // time, so that a letter that is slow or kills the process costs no other letter a try.
     public async Task<int> RunInTurnAsync(int limit)
     {
-        var processed = 0;
         for (var taken = 0; taken < limit; taken++)
         {
             if (await storing.Letters.TakeAsync(1, service.Options.Lease, maxUnreported: 1, lifetime.Aborting) is not [var letter])
                 break;
-            processed += await TryAsync(letter) ? 1 : 0;
+            await TryAsync(letter);
         }
         return processed;
     }
@@ -129,7 +128,10 @@ internal sealed class RetryLoop(
             await storing.ParkAgainAsync(letter, RunnerEvent.ParkedIncomplete, Letter.Incomplete());
             return false;
         }
-        var end = await tries.RunAsync(messages.Of(letter), waiting);
+        var pending = messages.Of(letter);
+        var end = await tries.RunAsync(pending, waiting);
+        if (pending is { Outcome: Outcome.Claimed, Error: null })
+            Interlocked.Increment(ref processed);
         if (end is TryEnd.OutOfOrder or TryEnd.OutOfTime)
             await storing.Letters.PostponeAsync(letter.Message.Id,
                 end == TryEnd.OutOfOrder ? service.Options.Interval : TimeSpan.Zero, lifetime.Aborting);
