@@ -58,6 +58,20 @@ internal sealed class ContextDriver<TContext>(
     {
         await using var scope = services.CreateAsyncScope();
         var context = scope.ServiceProvider.GetRequiredService<TContext>();
+        try
+        {
+            await CommitAsync(scope, context, work, cancellation);
+        }
+        catch
+        {
+            ContextPools.Withdraw(context, scope.ServiceProvider);
+            throw;
+        }
+    }
+
+    private async Task CommitAsync(
+        AsyncServiceScope scope, TContext context, ConsumerTransaction work, CancellationToken cancellation)
+    {
         await new SingleTry(context).ExecuteAsync(async () =>
         {
             await using var transaction = await ContextTransaction.BeginAsync(context, cancellation);

@@ -18,8 +18,9 @@ public static class IdemInboxMiddleware<TContext> where TContext : DbContext
     private static readonly AsyncLocal<HandlerScope?> Current = new();
 
     /// <summary>Begins the transaction and claims. Stops at a duplicate, and throws for any other refusal.</summary>
-    public static Task<HandlerContinuation> BeforeAsync(TContext database, MessageContext context, CancellationToken cancellation) =>
-        Enter(database, context.Envelope!, context, cancellation);
+    public static Task<HandlerContinuation> BeforeAsync(
+        TContext database, MessageContext context, HandlerServices services, CancellationToken cancellation) =>
+        Enter(new(database, context, services.Scope), database, context, cancellation);
 
     /// <summary>Saves the changes and commits, unless Wolverine's EF Core middleware is about to.</summary>
     public static Task AfterAsync(TContext database, CancellationToken cancellation) => ScopeOf(database).FinishAsync(cancellation);
@@ -43,9 +44,9 @@ public static class IdemInboxMiddleware<TContext> where TContext : DbContext
 
     // Not async, or the handler would see neither the new value of Current nor the scope's listener.
     private static Task<HandlerContinuation> Enter(
-        TContext database, Envelope envelope, MessageContext context, CancellationToken cancellation)
+        HandlerScope scope, TContext database, MessageContext context, CancellationToken cancellation)
     {
-        var scope = new HandlerScope(database, context);
+        var envelope = context.Envelope!;
         var caller = envelope.Destination == null ? Current.Value : null;
         Current.Value = scope;
         Scopes.AddOrUpdate(database, scope);

@@ -1,4 +1,5 @@
 using Microsoft.EntityFrameworkCore;
+using Microsoft.Extensions.DependencyInjection.Extensions;
 using Wolverine;
 using Wolverine.ErrorHandling;
 
@@ -18,6 +19,8 @@ public static class WolverineInbox
         options.Policies.Add(new SagaCommitOrder(typeof(IdemInboxMiddleware<TContext>)));
         // Wolverine cannot construct a context that is pooled, or whose options are scoped.
         options.CodeGeneration.AlwaysUseServiceLocationFor<TContext>();
+        options.Services.TryAddScoped<HandlerServices>();
+        options.CodeGeneration.AlwaysUseServiceLocationFor<HandlerServices>();
         options.OnException<InvalidDataException>().MoveToErrorQueue();
         return options;
     }
