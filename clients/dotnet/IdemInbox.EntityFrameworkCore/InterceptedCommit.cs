@@ -7,7 +7,7 @@ using Npgsql;
 
 namespace IdemInbox;
 
-// Commits a transaction that has interceptors, and throws if one of them has aborted it.
+// Commits a transaction that has interceptors, and throws if one of them has aborted it or suppressed the commit.
 //
 // It raises EF Core's events itself, so that it can ask the server between the interceptors and COMMIT. Behind
 // a pooler, CommitCheck's query after COMMIT blocks a thread until it gets another server connection.
@@ -19,7 +19,7 @@ internal static class InterceptedCommit
 
     // The context keeps the transaction until the caller disposes of it.
     public static async Task RunAsync(
-        DbContext context, IDbContextTransaction transaction, string xid, CancellationToken cancellation)
+        DbContext context, IDbContextTransaction transaction, string xid, bool allowsDryRun, CancellationToken cancellation)
     {
         var events = context.GetService<IDiagnosticsLogger<DbLoggerCategory.Database.Transaction>>();
         var connection = context.GetService<IRelationalConnection>();
@@ -31,12 +31,13 @@ internal static class InterceptedCommit
             var decision = await events.TransactionCommittingAsync(connection, inner, id, start, cancellation);
             // A failed transaction accepts no query, so then the check has to follow its end.
             var checksFirst = NpgsqlInternals.CanCommit((NpgsqlConnection)connection.DbConnection);
-            if (checksFirst)
-                await ThrowIfAbortedAsync(connection, xid, cancellation);
+            if (checksFirst && await StatusAsync(connection, xid, cancellation) is "aborted")
+                throw CommitCheck.Unconfirmed();
             if (!decision.IsSuppressed)
                 await inner.CommitAsync(cancellation);
-            if (!checksFirst)
-                await ThrowIfAbortedAsync(connection, xid, cancellation);
+            if ((!checksFirst || (decision.IsSuppressed && !allowsDryRun))
+                && await StatusAsync(connection, xid, cancellation) is not "committed")
+                throw CommitCheck.Unconfirmed();
             await events.TransactionCommittedAsync(connection, inner, id, start, Elapsed(), cancellation);
         }
         catch (Exception error)
@@ -47,13 +48,12 @@ internal static class InterceptedCommit
     }
 
     // An interceptor that has rolled the context back has also closed its connection.
-    private static async Task ThrowIfAbortedAsync(IRelationalConnection connection, string xid, CancellationToken cancellation)
+    private static async Task<object?> StatusAsync(IRelationalConnection connection, string xid, CancellationToken cancellation)
     {
         await connection.OpenAsync(cancellation);
         try
         {
-            CommitCheck.ThrowIfAborted(await ((NpgsqlConnection)connection.DbConnection)
-                .ScalarAsync(ClaimTransaction.StatusQuery, [Sql.Text(xid)], cancellation));
+            return await ((NpgsqlConnection)connection.DbConnection).ScalarAsync(ClaimTransaction.StatusQuery, [Sql.Text(xid)], cancellation);
         }
         finally
         {

@@ -58,9 +58,8 @@ public class CommitHookTests(PortableEdition edition) : RunnerBase(edition)
         Assert.Equal(("1", null), (await Orders(), hooks.Next));
     }
 
-    // A dry run: suppress the commit, and do not roll back.
     [Theory, MemberData(nameof(DryRuns))]
-    public async Task A_dry_run_passes_unless_it_rolls_back(string entry, string rollsBack)
+    public async Task A_suppressed_commit_keeps_the_message(string entry, string rollsBack)
     {
         var hooks = new CommitHooks(seesCommits: true) { Next = CommitHooks.OfCommit, Suppresses = true };
         hooks.Action = rollsBack switch
@@ -69,13 +68,27 @@ public class CommitHookTests(PortableEdition edition) : RunnerBase(edition)
             "the context" => context => context.Database.RollbackTransaction(),
             _ => delegate { },
         };
-        Assert.Equal(rollsBack == "nothing", await IsProcessedAsync(entry, hooks));
+        Assert.False(await IsProcessedAsync(entry, hooks));
         Assert.Equal(("", null), (await Orders(), hooks.Next));
-        if (entry == "runner" && rollsBack != "nothing")
-            Assert.Contains("or rolled back", (string?)await Errors());
+        if (entry is "runner" or "consumer")
+        {
+            Assert.Equal("parked", await States());
+            Assert.Contains("the server has not confirmed the commit", (string?)await Errors());
+        }
 
         Assert.True(await IsProcessedAsync(entry, hooks));
         Assert.Equal("1", await Orders());
+    }
+
+    [Fact]
+    public async Task TryOnce_allows_a_dry_run()
+    {
+        var hooks = new CommitHooks(seesCommits: true) { Next = CommitHooks.OfCommit, Suppresses = true, Action = delegate { } };
+        var services = new ServiceCollection().AddLogging().AddDbContext<Shop>(options => hooks.AddTo(options.UseNpgsql(Server.Name)));
+        services.AddIdemInboxRunner<Shop>(Name, (shop, _, _) => AddAsync(shop, Name));
+        await using var provider = services.BuildServiceProvider();
+        var result = await provider.GetRequiredKeyedService<InboxRunner>(Name).TryOnceAsync(Order(1));
+        Assert.Equal((Outcome.Claimed, ""), (result.Outcome, await Orders()));
     }
 
     static async Task AddAsync(Shop shop, string consumer) =>

@@ -30,7 +30,8 @@ internal sealed class PendingMessage(ConsumedMessage message, string consumer, I
 
     public RunningHandler? Handler { get; set; }
 
-    public bool ListsSent { get; set; }
+    // For TryOnceAsync(), after which nothing is acknowledged.
+    public bool IsTest { get; set; }
 
     public bool IsPrepared { get; set; }
 

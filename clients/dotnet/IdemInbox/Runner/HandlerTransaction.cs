@@ -82,7 +82,7 @@ internal sealed class HandlerTransaction(Service service, PendingMessage pending
             lent = connection;
         try
         {
-            pending.Handler = new(service, pending.Message.Id, isSendPrepared) { Sent = pending.ListsSent ? [] : null };
+            pending.Handler = new(service, pending.Message.Id, isSendPrepared) { Sent = pending.IsTest ? [] : null };
             await pending.Handler.RunAsync(() => handle(pending));
         }
         catch (Exception error)

@@ -53,7 +53,7 @@ internal sealed class Tries(Service service, Storing storing, HandlerOutbox outb
     // One transaction, whose error is thrown rather than stored.
     public async Task<InboxTryResult> RunOnceAsync(PendingMessage pending, CancellationToken cancellation)
     {
-        pending.ListsSent = true;
+        pending.IsTest = true;
         try
         {
             await CommitAsync(pending, cancellation);
