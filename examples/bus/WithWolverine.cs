@@ -29,9 +29,6 @@ public static class WithWolverine
                 .UseInterop((_, mapper) => mapper.MapIncomingProperty(envelope => envelope.Id,
                     (envelope, sent) => envelope.Id = Guid.TryParse(sent.MessageId, out var id) ? id : Guid.Empty));
             options.UseIdemInbox<BookstoreContext>();
-            // A retry would repeat what a handler wrote after it had ended its transaction.
-            options.OnException<InvalidOperationException>(error => error.Data.Contains("IdemInbox.TransactionEnded"))
-                .MoveToErrorQueue();
             options.OnAnyException().RetryWithCooldown(100.Milliseconds(), 1.Seconds(), 5.Seconds());
         });
     }

@@ -17,6 +17,7 @@ public static class WolverineInbox
     {
         options.Policies.AddMiddleware(typeof(IdemInboxMiddleware<TContext>));
         options.Policies.Add(new SagaCommitOrder(typeof(IdemInboxMiddleware<TContext>)));
+        options.Policies.Add(new FinalFailures());
         // Wolverine cannot construct a context that is pooled, or whose options are scoped.
         options.CodeGeneration.AlwaysUseServiceLocationFor<TContext>();
         options.Services.TryAddScoped<HandlerServices>();

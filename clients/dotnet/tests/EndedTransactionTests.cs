@@ -4,22 +4,11 @@ using Npgsql;
 
 namespace Packages;
 
-// The portable edition's guard refuses a commit before the package's own does.
-public sealed class GuardedEdition() : Edition(InboxEdition.Portable)
-{
-    public override async ValueTask InitializeAsync()
-    {
-        await base.InitializeAsync();
-        await AskAsync($"UPDATE {Quoted}.idem_setting SET require_finish = true");
-    }
-}
+public class EndedOnPortable(PortableEdition edition) : EndedTransactionTests(edition, efCore: false);
 
-public class EndedWithGuards(GuardedEdition edition)
-    : EndedTransactionTests(edition, efCore: false, hasGuards: true), IClassFixture<GuardedEdition>;
+public class EndedWithEfCore(ExtensionEdition edition) : EndedTransactionTests(edition, efCore: true);
 
-public class EndedWithEfCore(ExtensionEdition edition) : EndedTransactionTests(edition, efCore: true, hasGuards: false);
-
-public abstract class EndedTransactionTests(Edition edition, bool efCore, bool hasGuards) : RunnerBase(edition, efCore)
+public abstract class EndedTransactionTests(Edition edition, bool efCore) : RunnerBase(edition, efCore)
 {
     const string InSavepoint = "saves, takes, undoes, ";
 
@@ -52,7 +41,7 @@ public abstract class EndedTransactionTests(Edition edition, bool efCore, bool h
         var runner = Runner(Does(InSavepoint + "writes, " + steps));
         await (isStored ? runner.ReceiveAsync(Order(1)) : runner.HandleAsync(Order(1)));
         await Wait.UntilAsync(() => Task.FromResult(Lines("message '1'").Length > 0));
-        Assert.Equal((hasGuards ? "" : "1", "parked"), (await Orders(), await States()));
+        Assert.Equal(("", "parked"), (await Orders(), await States()));
         Assert.Contains("ended the claim's transaction", (string?)await Errors());
     }
 
@@ -78,24 +67,24 @@ public abstract class EndedTransactionTests(Edition edition, bool efCore, bool h
         Assert.Matches("ended the claim's transaction.*RetryLaterException: not yet", (string?)await Errors());
     }
 
-    [Fact]
-    public async Task A_consumer_parks_it_too()
+    [Theory]
+    [InlineData("takes, disposes, writes, sends", "1")]
+    [InlineData("executes ROLLBACK, writes, sends", "1")]
+    [InlineData("executes ROLLBACK, writes, begins, tries to send", "1")]
+    public async Task A_consumer_parks_it_too(string steps, string orders)
     {
-        var result = await Consumer(Does("takes, disposes, writes, sends")).HandleAsync(Order(1));
-        Assert.Equal((Verdict.Dead, "1"), (result.Verdict, await Orders()));
-        Assert.Empty(Lines("use a savepoint"));
+        var result = await Consumer(Does(steps)).HandleAsync(Order(1));
+        Assert.Equal((Verdict.Dead, orders, "parked"), (result.Verdict, await Orders(), await States()));
     }
 
     [Fact]
-    public async Task A_consumer_retries_after_a_ROLLBACK_and_names_the_remedy()
+    public async Task A_batch_parks_only_that_message()
     {
-        var result = await Consumer(Does("executes ROLLBACK, sends")).HandleAsync(Order(1));
-        Assert.Equal((Verdict.Retry, 1), (result.Verdict, Lines("use a savepoint").Length));
-
-        var corrected = Consumer(Does("saves, writes, executes ROLLBACK TO, writes, sends"));
-        for (var delivery = 0; delivery < 4; delivery++)
-            Assert.Equal(Verdict.Ack, (await corrected.HandleAsync(Order(1))).Verdict);
-        Assert.Equal(("1", 1), (await Orders(), Lines("use a savepoint").Length));
+        var results = await Consumer((work, token) =>
+            work.Message.Id == "1" ? DoAsync(work, "executes ROLLBACK, writes, sends") : Reserves(work, token))
+            .HandleBatchAsync([Order(0), Order(1), Order(2)]);
+        Assert.Equal([Verdict.Ack, Verdict.Dead, Verdict.Ack], results.Select(result => result.Verdict));
+        Assert.Equal(("0 1 2", "parked"), (await Orders(), await States()));
     }
 
     InboxHandler Does(string steps) => (work, _) => DoAsync(work, steps);
@@ -109,7 +98,6 @@ public abstract class EndedTransactionTests(Edition edition, bool efCore, bool h
                 "takes" => Task.FromResult(transaction = work.Transaction),
                 "saves" => new NpgsqlCommand("SAVEPOINT own", work.Connection).ExecuteNonQueryAsync(),
                 "executes ROLLBACK" => new NpgsqlCommand("ROLLBACK", work.Connection).ExecuteNonQueryAsync(),
-                "executes ROLLBACK TO" => new NpgsqlCommand("ROLLBACK TO own", work.Connection).ExecuteNonQueryAsync(),
                 "undoes" => transaction.RollbackAsync("own"),
                 "writes" => Reserve(work.Connection, 1),
                 "commits" => transaction.CommitAsync(),

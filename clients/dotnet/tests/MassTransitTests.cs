@@ -412,6 +412,30 @@ public abstract class MassTransitTests(Edition edition) : EditionTests(edition),
         Assert.Equal(sent, await HeardAsync());
     }
 
+    [Theory]
+    [InlineData(false, "1", "fault")]
+    [InlineData(true, "1 2", "")]
+    public async Task A_consumer_that_rolls_back_is_retried_only_if_it_throws(bool throws, string orders, string sent)
+    {
+        Endpoint = (endpoint, _) =>
+        {
+            // The bare filter cannot get past a redelivery policy.
+            if (this is not MassTransitWithFilter)
+                endpoint.UseDelayedRedelivery(policy => policy.Intervals(Moment));
+            endpoint.UseMessageRetry(retry => retry.Immediate(2));
+        };
+        await StartAsync(async (_, database, run) =>
+        {
+            if (run == 1 || !throws)
+                await database.Database.RollbackTransactionAsync();
+            await database.Database.ExecuteSqlRawAsync(Edition.Insert(Name, run));
+            if (run == 1 && throws)
+                throw new FormatException();
+        });
+        await DeliverAsync(1);
+        Assert.Equal((orders, sent), (await Orders(), await HeardAsync()));
+    }
+
     [Fact]
     public async Task A_try_that_EF_Core_repeats_sends_nothing()
     {

@@ -25,6 +25,8 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
 
     public record Entry(string Consumer, string Plan);
 
+    public record Undo(string Consumer, string Plan);
+
     public record Confirmation(string Consumer);
 
     [Table("reservation"), PrimaryKey(nameof(Consumer), nameof(OrderId))]
@@ -54,6 +56,8 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
     {
         readonly ConcurrentDictionary<string, bool> raised = [];
 
+        public bool IsFirst(string key) => raised.TryAdd(key, true);
+
         public void Once(string plan, string point)
         {
             if (plan.Contains(point) && raised.TryAdd(plan + point, true))
@@ -74,6 +78,14 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
             if (order.Plan.Contains("invoke"))
                 await (order.Plan.Contains("twice") ? Task.WhenAll(Invoke(), Invoke()) : Invoke());
             failures.Once(order.Plan, "outer fails");
+        }
+
+        public static async Task Handle(Undo undo, Shop shop, Failures failures)
+        {
+            if (undo.Plan != "" && failures.IsFirst(undo.Consumer) | undo.Plan == "goes on")
+                await shop.Database.RollbackTransactionAsync();
+            await shop.Database.ExecuteSqlRawAsync(Edition.Insert(undo.Consumer, 1));
+            failures.Once(undo.Plan, "rethrows");
         }
 
         public static void Handle(Entry entry, Ledger ledger, Failures failures)
@@ -122,8 +134,9 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
             options.UseRabbitMq(TestQueue.Broker.Uri);
             options.ListenToRabbitQueue(input.Name).ProcessInline().DefaultIncomingMessage(incoming ?? typeof(Order));
             var confirmations = options.PublishMessage<Confirmation>().ToRabbitQueue(output.Name);
+            options.OnException(error => error is FormatException or InvalidOperationException || hooks != null)
+                .RetryWithCooldown(TimeSpan.Zero, TimeSpan.Zero);
             options.UseIdemInbox<Shop>();
-            options.OnException(error => error is FormatException || hooks != null).RetryWithCooldown(TimeSpan.Zero, TimeSpan.Zero);
             options.Services.AddDbContext<Ledger>(ledger => ledger.UseNpgsql(Server.Name), optionsLifetime: ServiceLifetime.Singleton);
             if (setup == "pool")
                 options.Services.AddDbContextPool<Shop>(Connect);
@@ -272,6 +285,18 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
         await Wait.UntilAsync(async () => (await output.CountAsync()).Item1 >= events);
         await host.StopAsync();
         Assert.Equal(events, (await output.CountAsync()).Item1);
+    }
+
+    [Fact]
+    public async Task A_handler_that_rolls_back_is_retried_only_if_it_throws()
+    {
+        await using var input = await TestQueue.CreateAsync();
+        await using var output = await TestQueue.CreateAsync();
+        using var host = await StartAsync(input, output, "pool", typeof(Undo));
+        Assert.Equal("1 1", await PlayAsync(input, "rethrows", copies: 1));     // the first one is its note of the failure
+        Assert.Equal("1", await PlayAsync(input, "goes on", copies: 1));
+        await Wait.UntilAsync(async () => (await input.CountAsync()).Item3 == 1);
+        await host.StopAsync();
     }
 
     [Fact]

@@ -16,7 +16,14 @@ internal static class CommitGuard
     public static Task RemoveAsync(NpgsqlConnection connection, CancellationToken cancellation) =>
         connection.ScalarAsync("CLOSE idem_batch", [], cancellation);
 
-    public static bool WasTriggered(Exception error) => ClaimTransaction.WasEnded(error)
-        || error.Find<PostgresException>() is { SqlState: PostgresErrorCodes.UndefinedObject } refusal
-            && refusal.MessageText.Contains(Rule, StringComparison.Ordinal);
+    public static bool WasTriggered(Exception error) => ClaimTransaction.WasEnded(error) || RefusedCommit(error);
+
+    // The inbox's own guard may come first. Its SQLSTATE alone does not tell, because a procedure's COMMIT raises that too.
+    public static bool RefusedCommit(Exception error) => error.Find<PostgresException>() switch
+    {
+        { SqlState: PostgresErrorCodes.UndefinedObject } refusal => refusal.MessageText.Contains(Rule, StringComparison.Ordinal),
+        { SqlState: PostgresErrorCodes.InvalidTransactionTermination } refusal =>
+            refusal.MessageText.StartsWith("transaction did not complete", StringComparison.Ordinal),
+        _ => false,
+    };
 }

@@ -52,12 +52,6 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
             LogKeyIgnored(log, consumer);
     }
 
-    public void EndedTransaction(string id)
-    {
-        var shown = ErrorText.Printable(id, 200);
-        LogEndedTransaction(log, consumer, shown);
-    }
-
     public void BatchRefused(string reason) => LogBatchRefused(log, consumer, reason);
 
     // For a hosted service, whose unhandled exception would stop the host.
@@ -98,11 +92,6 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
         "'{Effect}', so no runner will perform it; unless the publisher performs it, leave the outbox to a runner or " +
         "relay that has the effect")]
     private static partial void LogPublishesEffect(ILogger log, string consumer, string effect);
-
-    [LoggerMessage(LogLevel.Warning, "Consumer '{Consumer}', message '{MessageId}': the handler seems to have executed " +
-        "ROLLBACK or COMMIT, so each retry can repeat what it writes afterwards; remove that statement, and use a " +
-        "savepoint to undo part of the work")]
-    private static partial void LogEndedTransaction(ILogger log, string consumer, string messageId);
 
     [LoggerMessage(LogLevel.Information,
         "Consumer '{Consumer}' now commits each message of a batch separately, because {Reason}")]

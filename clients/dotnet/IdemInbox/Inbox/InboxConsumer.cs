@@ -61,7 +61,7 @@ public sealed partial class InboxConsumer
 
     /// <summary>The same with one commit for all. After a failure, each half is processed separately.</summary>
     /// <returns>One result per message, in order.</returns>
-    /// <exception cref="InvalidOperationException">In a TransactionScope, or the handler ended a batch's transaction.</exception>
+    /// <exception cref="InvalidOperationException">In a TransactionScope, or the handler committed.</exception>
     public async Task<IReadOnlyList<InboxResult>> HandleBatchAsync(
         IReadOnlyList<ConsumedMessage> messages, CancellationToken cancellation = default)
     {
@@ -149,7 +149,10 @@ public sealed partial class InboxConsumer
             }
             var (kind, claimed) = (error.Kind(), first.Outcome != null);
             if (run.Length > 1 && CommitGuard.WasTriggered(error))
-                throw ClaimTransaction.Ended();
+            {
+                await ParkAndRepeatOthersAsync(run, error, cancellation);
+                return;
+            }
 
             // Only the handler's errors and invalid data say anything about a message. Every clock is started.
             var blameless = !claimed ? kind != ErrorKind.Invalid
@@ -177,6 +180,19 @@ public sealed partial class InboxConsumer
             await Task.Delay(options.Pause * failures, cancellation);
         }
         await SettleAsync(run, cancellation);
+    }
+
+    // Halving would run the handler again that has ended the batch's transaction. It keeps its place, for a stream's sake.
+    private async Task ParkAndRepeatOthersAsync(PendingMessage[] run, Exception error, CancellationToken cancellation)
+    {
+        var place = Array.FindIndex(run, pending => pending.HasEndedTransaction);
+        if (place < 0 || CommitGuard.RefusedCommit(error))
+            throw ClaimTransaction.Ended(error);
+        if (place > 0)
+            await DecideAsync(run[..place], cancellation);
+        run[place].Result = await DeadLetterAsync(run[place], error, cancellation);
+        if (place + 1 < run.Length)
+            await DecideAsync(run[(place + 1)..], cancellation);
     }
 
     // As in a batch, a claim that fails decides for the rest, which would each wait for the same timeout.
@@ -253,11 +269,9 @@ public sealed partial class InboxConsumer
             {
                 await handle(pending);
             }
-            catch (Exception error) when (!ClaimTransaction.WasEnded(error)
-                && (LentTransaction.FollowsEnd(error) || LentTransaction.LackedClaim(error)))
+            catch (Exception error) when (ClaimTransaction.WasEnded(error))
             {
-                // A runner would park the message, but programs rely on this retry.
-                log.EndedTransaction(pending.Message.Id);
+                pending.HasEndedTransaction = true;
                 throw;
             }
         if (guarded)

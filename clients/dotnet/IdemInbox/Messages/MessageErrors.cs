@@ -50,6 +50,9 @@ internal static class MessageErrors
     public static T? Find<T>(this Exception? error) where T : Exception =>
         WithCauses(error).OfType<T>().FirstOrDefault();
 
+    // For a bus, whose retry policy would otherwise repeat what the try has written without its claim.
+    public static bool ForbidsRetry(this Exception error) => WithCauses(error).Any(ClaimTransaction.WasEnded);
+
     public static ErrorKind Kind(this Exception error) => OwnKind(Decisive(error));
 
     // Whether the transaction lost to a concurrent one, and may succeed if it is repeated at once.

@@ -51,6 +51,8 @@ internal sealed class PendingMessage(ConsumedMessage message, string consumer, I
 
     public InboxResult Result { get; set; }
 
+    public bool HasEndedTransaction { get; set; }
+
     public bool CommittedByHandler { get; set; }
 
     // An InboxConsumer stores no missing body, so that the message's next copy is claimed.

@@ -134,7 +134,7 @@ public sealed class ClaimOutbox
                     $"{Sql.Prefix(claim.Schema)}idem_send($1, $2, $3, $4, $5)", parameters, cancellation)
                 : await Handler.SendAsync(connection, parameters, hasKey, cancellation);
         }
-        catch (PostgresException error) when (Lent != null && LentTransaction.LackedClaim(error))
+        catch (PostgresException error) when (Lent != null && error.SqlState == PostgresErrorCodes.ObjectNotInPrerequisiteState)
         {
             Lent.HasSentWithoutClaim = true;
             throw;

@@ -1,4 +1,3 @@
-#if SINCE_1_5
 using System.Text.Json;
 using System.Text.Json.Nodes;
 using IdemInbox;
@@ -34,13 +33,9 @@ internal static class Conversions
         Key = Protocol.Bytes(given["key"]),
         RepeatedHeaders = given["repeated_headers"]?.AsObject().ToDictionary(
             header => header.Key, IReadOnlyList<object?> (header) => header.Value.Deserialize<string[]>()!),
-#if SINCE_1_6
         OrderingKey = (string?)given["ordering_key"],
         IsEffect = (bool?)given["is_effect"] == true,
-#endif
-#if SINCE_1_9
         IdName = (string?)given["id_name"],
-#endif
     };
 
     public static JsonObject Describe(InboxProperties properties) => new()
@@ -58,19 +53,13 @@ internal static class Conversions
         ["key"] = properties.Key is { } key ? Convert.ToBase64String(key) : null,
         ["repeated_headers"] = properties.RepeatedHeaders is { } repeated
             ? JsonSerializer.SerializeToNode(repeated) : null,
-#if SINCE_1_6
         ["ordering_key"] = properties.OrderingKey,
-#endif
-#if SINCE_1_9
         ["id_name"] = properties.IdName,
-#endif
     };
 
-#if SINCE_1_6
     private static readonly JsonSerializerOptions PythonsNames = new() { PropertyNamingPolicy = JsonNamingPolicy.SnakeCaseLower };
 
     public static JsonNode? Describe(OutboxMetrics metrics) => JsonSerializer.SerializeToNode(metrics, PythonsNames);
-#endif
 
     public static JsonObject Describe(RunnerStatus status) =>
         new() { ["state"] = SnakeCase(status.State), ["detail"] = status.Detail };
@@ -81,4 +70,3 @@ internal static class Conversions
         ["sent"] = new JsonArray([.. result.Sent.Select(Protocol.Describe)]),
     };
 }
-#endif

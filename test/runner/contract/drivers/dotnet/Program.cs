@@ -20,10 +20,8 @@ InboxRunner runner = null!;
 JsonNode created = null!;
 NpgsqlDataSource source = null!;
 var onContext = args[0] == "efcore";
-#if SINCE_1_5
 InboxRelay? relay = null;
 Dictionary<string, InboxEffect>? effects = null;
-#endif
 
 while (Console.ReadLine() is { } line)
 {
@@ -76,16 +74,13 @@ async Task<JsonNode?> PerformAsync(JsonNode request, Scope? scope)
     {
         case "create":
             (created, source) = (request, NpgsqlDataSource.Create(ConnectionString(request["pool"]!)));
-#if SINCE_1_5
             effects = created["effects"]?.AsObject().ToDictionary(x => x.Key, x => EffectOf(x.Value!));
             relay = (bool?)request["relay"] == true ? CreateRelay() : null;
             if (relay != null)
                 return null;
-#endif
             runner = onContext ? CreateOnContext() : CreateOnDataSource(
                 (work, _) => ObeyAsync("try", Describe(work), new(work.Connection, work)));
             return null;
-#if SINCE_1_5
         case "start" when (bool?)request["wait"] == false:
             Action start = relay != null ? relay.StartInBackground : runner.StartInBackground;
             start();
@@ -101,9 +96,10 @@ async Task<JsonNode?> PerformAsync(JsonNode request, Scope? scope)
             return null;
         case "status":
             return Conversions.Describe(relay?.Status ?? runner.Status);
-        case "require_keys":
-            runner.RequireKeys();
-            return null;
+        case "process":
+            return $"{(await OwnLoop(publishes: (bool)created["publishes"]!).HandleAsync(MessageOf(request))).Verdict}".ToLowerInvariant();
+        case "sweep":
+            return await OwnLoop(publishes: true).SweepAsync(TimeSpan.Zero);
         case "try_once":
             return Conversions.Describe(await runner.TryOnceAsync(MessageOf(request)));
         case "report":
@@ -113,22 +109,18 @@ async Task<JsonNode?> PerformAsync(JsonNode request, Scope? scope)
             JsonObject opened = new() { ["call"] = (int)request["call"]! };
             await (onContext ? TransactOnContextAsync(opened) : TransactAsync(opened));
             return null;
-#endif
-#if SINCE_1_6
         case "outbox_metrics":
             return Conversions.Describe(relay?.OutboxMetrics ?? runner.OutboxMetrics);
-#endif
-#if SINCE_1_9
         case "run_due":
             var time = Seconds(request["seconds"])!.Value;
             return await (relay?.RunDueAsync(time) ?? runner.RunDueAsync(time));
-#endif
         case "start_rival":
             await CreateOnDataSource((_, _) => Task.CompletedTask).StartAsync();
             return null;
         case "act":
+            Task Act() => (bool?)request["fails"] == true ? throw new FormatException("planned failure") : Task.CompletedTask;
             var claim = new Claim((string)request["id"]!, (string)request["consumer"]!) { Schema = Schema() };
-            return $"{await source.ActAsync(claim, () => Task.CompletedTask, wasDone: null)}";
+            return $"{await source.ActAsync(claim, Act, wasDone: null)}";
         case "start":
             await runner.StartAsync();
             return null;
@@ -170,14 +162,12 @@ Task<Guid> SendAsync(JsonNode step, Scope scope)
 {
     var destination = (string?)step["destination"] ?? "out";
     var (body, headers) = (BodyOf(step), step["headers"]!.ToJsonString());
-#if SINCE_1_5
     var properties = Conversions.PropertiesOf(step["properties"]);
     if ((string?)step["sender"] is { } sender)
         return scope.Context?.SendAsync(sender, destination, body, headers, properties, Schema())
             ?? scope.Connection.SendAsync(sender, destination, body, headers, properties, Schema());
     if (step["properties"] != null)
         return scope.Work!.Outbox.SendAsync(destination, body, headers, properties);
-#endif
     return scope.Work!.Outbox.SendAsync(destination, body, headers);
 }
 
@@ -187,6 +177,19 @@ string? Schema() => (string?)created["options"]!["schema"];
 
 InboxRunner CreateOnDataSource(InboxHandler handler) =>
     new(source, Consumer(), handler, new SuiteLog(), Configure(new()));
+
+InboxConsumer OwnLoop(bool publishes)
+{
+    void Set(InboxConsumerOptions options) =>
+        (options.Schema, options.Publisher) = (Schema(), publishes ? (outgoing, _) => ObeyAsync("publish", Describe(outgoing), null) : null);
+    Task Handle(InboxWork work, DbContext? on) => ObeyAsync("try", Describe(work), new(work.Connection, work, on));
+
+    var services = ServicesWithContext().AddSingleton(source);
+    _ = onContext
+        ? services.AddIdemInboxConsumer<DbContext>(Consumer(), (on, work, _) => Handle(work, on), (_, options) => Set(options))
+        : services.AddIdemInboxConsumer(Consumer(), (work, _) => Handle(work, null), (_, options) => Set(options));
+    return services.BuildServiceProvider().GetRequiredKeyedService<InboxConsumer>(Consumer());
+}
 
 InboxRunner CreateOnContext() => ServicesWithContext()
     .AddIdemInboxRunner<DbContext>(Consumer(),
@@ -211,25 +214,16 @@ InboxRunnerOptions Configure(InboxRunnerOptions options)
         options.Fingerprint = Enum.Parse<BodyComparison>(fingerprint, ignoreCase: true);
     if ((bool)created["publishes"]!)
         options.Publisher = (outgoing, _) => ObeyAsync("publish", Describe(outgoing), null);
-#if SINCE_1_5
     options.FindId = Conversions.Finder(created["find_id"]);
     options.FindKey = Conversions.Finder(created["find_key"]);
     options.Effects = effects;
-#endif
-#if SINCE_1_6
     options.PublishConcurrency = (int?)given["publish_concurrency"];
     options.SweepAfter = 2 * options.PublishTimeout;    // as in the packages that lack this option
-#endif
-#if SINCE_1_9
     options.Polling = (bool?)given["polling"] ?? true;
-#endif
-#if SINCE_1_10
     options.Maintain = (bool?)given["maintain"] ?? false;
-#endif
     return options;
 }
 
-#if SINCE_1_5
 InboxEffect EffectOf(JsonNode given) => new(
     (outgoing, _) => ObeyAsync("perform", Describe(outgoing), null),
     (bool?)given["was_done"] == true
@@ -237,13 +231,9 @@ InboxEffect EffectOf(JsonNode given) => new(
         : null,
     Seconds(given["lease"]))
 {
-#if SINCE_1_6
     Concurrency = (int?)given["concurrency"],
     PerSecond = (double?)given["per_second"],
-#endif
-#if SINCE_1_14
     IdempotencyWindow = Seconds(given["idempotency_window"]),
-#endif
 };
 
 InboxRelay CreateRelay() => onContext
@@ -257,15 +247,9 @@ InboxRelayOptions ConfigureRelay(InboxRelayOptions options)
     (options.Schema, options.Publisher, options.Effects) = (given.Schema, given.Publisher, given.Effects);
     (options.TimeLimit, options.Grace) = (given.TimeLimit, given.Grace);
     options.PublishTimeout = given.PublishTimeout;
-#if SINCE_1_6
     options.PublishConcurrency = given.PublishConcurrency;
-#endif
-#if SINCE_1_9
     options.Polling = given.Polling;
-#endif
-#if SINCE_1_10
     options.Maintain = given.Maintain;
-#endif
     return options;
 }
 
@@ -297,7 +281,6 @@ async Task TransactOnContextAsync(JsonObject opened)
     await ObeyAsync("transaction", opened, new(connection, Context: context));
     await transaction.CommitAsync();
 }
-#endif
 
 // Npgsql's own timeouts are off, or they would hide a missing time limit of the runner.
 static string ConnectionString(JsonNode pool) =>

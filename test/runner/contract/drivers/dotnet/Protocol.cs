@@ -35,10 +35,8 @@ internal static class Protocol
         InboxHeaders.FromJson(request["headers"]!.ToJsonString()))
     {
         Redelivered = (bool)request["redelivered"]!,
-#if SINCE_1_5
         Properties = Conversions.PropertiesOf(request["properties"]),
         Key = Conversions.KeyOf(request["message_key"]),
-#endif
     };
 
     public static JsonObject Describe(InboxWork work) => new()
@@ -47,10 +45,8 @@ internal static class Protocol
         ["body"] = work.Message.Body is { } body ? Convert.ToBase64String(body) : null,
         ["headers"] = JsonNode.Parse(InboxHeaders.ToJson(work.Message.Headers)),
         ["try_number"] = work.TryNumber,
-#if SINCE_1_5
         ["properties"] = Conversions.Describe(work.Message.Properties),
         ["message_key"] = work.Message.Key,
-#endif
     };
 
     public static JsonObject Describe(UnsentMessage outgoing) => new()
@@ -59,10 +55,8 @@ internal static class Protocol
         ["body"] = outgoing.HasBody ? Convert.ToBase64String(outgoing.Body) : null,
         ["headers"] = JsonNode.Parse(outgoing.Headers ?? "{}"),
         ["destination"] = outgoing.Destination,
-#if SINCE_1_5
         ["properties"] = Conversions.Describe(outgoing.Properties),
         ["idempotency_key"] = outgoing.IdempotencyKey,
-#endif
     };
 
     public static Exception ErrorOf(JsonNode step, Exception? last)
