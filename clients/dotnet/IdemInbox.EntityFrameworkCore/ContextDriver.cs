@@ -85,7 +85,8 @@ internal sealed class ContextDriver<TContext>(
                 try
                 {
                     var given = new InboxWork(pending, transaction.Lent, scope.ServiceProvider);
-                    Task HandleAsync() => transaction.Lent.RunAsync(() => handler(context, given, cancellation), cancellation);
+                    Task HandleAsync() =>
+                        transaction.Lent.RunAsync(pending, () => handler(context, given, cancellation), cancellation);
                     await (watch?.RunAsync(given, HandleAsync) ?? HandleAsync());
                     await transaction.SaveAsync(cancellation);
                 }

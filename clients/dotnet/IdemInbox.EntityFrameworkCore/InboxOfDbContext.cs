@@ -64,7 +64,8 @@ public static class InboxOfDbContext
         await using var transaction = await ContextTransaction.BeginAsync(context, cancellation);
         var outcome = await transaction.ClaimAsync(claim, cancellation);
         if (outcome == Outcome.Claimed)
-            await work(transaction);
+            using (new ActGuard(claim, transaction.Connection))
+                await work(transaction);
         await transaction.CommitAsync(cancellation);
         return trace.Record(outcome);
     }

@@ -2,6 +2,7 @@ using System.ComponentModel;
 using System.Diagnostics.CodeAnalysis;
 using System.Runtime.CompilerServices;
 using Microsoft.EntityFrameworkCore;
+using Npgsql;
 using Wolverine;
 using Wolverine.Runtime;
 
@@ -48,6 +49,8 @@ public static class IdemInboxMiddleware<TContext> where TContext : DbContext
     {
         var envelope = context.Envelope!;
         var caller = envelope.Destination == null ? Current.Value : null;
+        var claim = ClaimOf(database, envelope, context);
+        scope.Acts = claim == null ? null : new(claim, (NpgsqlConnection)database.Database.GetDbConnection());
         Current.Value = scope;
         Scopes.AddOrUpdate(database, scope);
         return BeginAsync();
@@ -56,7 +59,7 @@ public static class IdemInboxMiddleware<TContext> where TContext : DbContext
         {
             try
             {
-                return await scope.BeginAsync(ClaimOf(database, envelope, context), caller, cancellation) switch
+                return await scope.BeginAsync(claim, caller, cancellation) switch
                 {
                     Outcome.Claimed => scope.Continue(),
                     Outcome.Duplicate => HandlerContinuation.Stop,

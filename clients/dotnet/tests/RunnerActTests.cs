@@ -1,5 +1,8 @@
-// ActAsync() in a runner's handler.
+// ActAsync() in a handler, and its lease.
 using IdemInbox;
+using Microsoft.EntityFrameworkCore;
+using Microsoft.Extensions.DependencyInjection;
+using Npgsql;
 
 namespace Packages;
 
@@ -30,7 +33,7 @@ public abstract class RunnerActTests(Edition edition, Edition other) : RunnerBas
     }
 
     [Fact]
-    public async Task Another_consumer_or_inbox_still_works_with_one_warning()
+    public async Task Another_consumer_or_inbox_works()
     {
         await Runner(async (_, _) =>
         {
@@ -39,7 +42,7 @@ public abstract class RunnerActTests(Edition edition, Edition other) : RunnerBas
             Assert.Equal(Outcome.Duplicate, await ActAsync(other, Name));
         }).HandleAsync(Order(1));
         Assert.Equal((2, ""), (acts, await States()));
-        Assert.Contains("effects", Assert.Single(Logged).Text);
+        Assert.Empty(Logged);
     }
 
     [Fact]
@@ -56,17 +59,43 @@ public abstract class RunnerActTests(Edition edition, Edition other) : RunnerBas
         Assert.Empty(Logged);
     }
 
-    [Fact]
-    public async Task A_handler_that_goes_on_without_its_side_effect_commits_and_is_logged()
+    [Theory]
+    [InlineData("runner")]
+    [InlineData("consumer")]
+    [InlineData("ProcessAsync")]
+    [InlineData("DbContext")]
+    public async Task A_handler_cannot_go_on_without_its_side_effect(string entry)
     {
         await Ask("SELECT idem_begin(1, $consumer || ' mail', lease => '1 hour')::text");
-        await Runner(async (work, token) =>
+        async Task Work(NpgsqlConnection connection)
         {
-            if (await ActAsync(Server, Name + " mail") == Outcome.InProgress)
-                await Reserves(work, token);
-        }).HandleAsync(Order(1));
-        Assert.Equal(("1", 0), (await Orders(), acts));
-        Assert.Single(Lines("message '1' was handled although ActAsync() did not perform"));
+            await ActAsync(Server, Name + " mail");
+            await Reserve(connection, 1);
+        }
+        var context = Services.GetRequiredService<Bookstore.BookstoreContext>();
+        var error = await Record.ExceptionAsync(() => entry switch
+        {
+            "runner" => Runner((work, _) => Work(work.Connection)).HandleAsync(Order(1)),
+            "consumer" => Consumer((work, _) => Work(work.Connection)).HandleAsync(Order(1)),
+            "ProcessAsync" => Client.ProcessAsync(new(1, Name), Work),
+            _ => context.ProcessAsync(new(1, Name), () => Work((NpgsqlConnection)context.Database.GetDbConnection())),
+        });
+        Assert.Equal(("", 0), (await Orders(), acts));
+        Assert.Contains("neither performed its side effect nor found it done (InProgress)", error?.Message ?? (string?)await Errors());
+    }
+
+    [Theory]
+    [InlineData(false)]
+    [InlineData(true)]
+    public async Task The_lease_is_renewed_while_the_side_effect_runs(bool isConsumersLease)
+    {
+        await Ask("SELECT idem_register($consumer, lease => '3 s')");
+        var outcome = await Client.ActAsync(new(1, Name), async () =>
+        {
+            await Until("SELECT clock_timestamp() > received_at + '4 s' FROM idem_status(1, $consumer)");
+            Assert.Equal(Outcome.InProgress, await ActAsync(Server, Name));
+        }, null, isConsumersLease ? null : TimeSpan.FromSeconds(3));
+        Assert.Equal((Outcome.Claimed, 0), (outcome, acts));
     }
 
     Task<Outcome> ActAsync(Edition inbox, string consumer) => inbox.Source.ActAsync(

@@ -70,10 +70,10 @@ public class RunnerPolicyOnExtension(ExtensionEdition edition) : RunnerPolicyTes
             (await Assert.ThrowsAsync<InvalidOperationException>(
             () => Runner(Reserves, options => options.Schema = schema).StartAsync())).Message;
         Assert.Contains("no inbox in 'public'", await Refusal("public"));
-        await Ask("CREATE SCHEMA old; CREATE FUNCTION old.idem_version() RETURNS int RETURN 1");
+        await Ask("CREATE SCHEMA old; CREATE FUNCTION old.idem_version() RETURNS text RETURN '1.15.0'");
         try
         {
-            Assert.Contains("ALTER EXTENSION idem_inbox UPDATE", await Refusal("old"));
+            Assert.Contains("needs 1.16 or later", await Refusal("old"));
             Assert.Contains("Set Schema", await Refusal(null));
             await Runner(Reserves, settings: $"Search Path='{Edition.Quoted}, old, public'").HandleAsync(Order(1));
             Assert.Contains("My.Inbox", Assert.Single(Lines("second inbox")));

@@ -1,8 +1,6 @@
 // The sweeper on a bad day.
 using System.Collections.Concurrent;
 using IdemInbox;
-using Microsoft.Extensions.DependencyInjection;
-using Microsoft.Extensions.Logging;
 
 namespace Packages;
 
@@ -10,7 +8,7 @@ public class SweeperOnExtension(ExtensionEdition edition) : SweeperTests(edition
 
 public class SweeperOnPortable(PortableEdition edition) : SweeperTests(edition);
 
-public abstract class SweeperTests(Edition edition) : VerdictsBase(edition), ILogger<IdemInboxClient>
+public abstract class SweeperTests(Edition edition) : VerdictsBase(edition)
 {
     static readonly TimeSpan Age = TimeSpan.FromMilliseconds(1);
 
@@ -34,29 +32,25 @@ public abstract class SweeperTests(Edition edition) : VerdictsBase(edition), ILo
     [InlineData("the consumer's duplicate")]
     [InlineData("the client's sweep")]
     [InlineData("the client's duplicate")]
-    public async Task Publishing_an_effect_is_logged_once(string by)
+    public async Task An_effects_message_is_left_to_a_runner(string by)
     {
         await Ask("""
             SELECT idem_claim('1', $consumer);
             SELECT idem_send_text(destination, '10', headers::jsonb) FROM (VALUES
-                ('charge', '{"$idem_send": {"idempotency_key": "first"}}'),
-                ('charge', '{"$idem_send": {"idempotency_key": "second"}}'), ('event', NULL)) v (destination, headers);
+                ('before', NULL), ('charge', '{"$idem_send": {"idempotency_key": "first"}}'), ('behind', NULL)) v (destination, headers);
             SELECT idem_complete()
             """);
         await Ask("SELECT idem_age('1 s')");
         var consumer = Consumer(Throws(new FormatException()), options => options.Publisher = Publish);
-        await using var services = Server.AddTo(new ServiceCollection())
-            .AddSingleton<ILogger<IdemInboxClient>>(this).BuildServiceProvider();
-        var client = services.GetRequiredService<IdemInboxClient>();
         await (by switch
         {
             "the consumer's sweep" => consumer.SweepAsync(Age),
             "the consumer's duplicate" => consumer.HandleAsync(Message("1")),
-            "the client's sweep" => client.SweepAsync(Name, Publish, Age),
-            _ => (Task)client.ProcessAsync(new("1", Name), (_, _) => Task.CompletedTask, Publish),
+            "the client's sweep" => Client.SweepAsync(Name, Publish, Age),
+            _ => (Task)Client.ProcessAsync(new("1", Name), (_, _) => Task.CompletedTask, Publish),
         });
-        Assert.Equal(["charge", "charge", "event"], published.Order());
-        Assert.Contains("is marked for the effect 'charge'", Assert.Single(Logged).Text);
+        Assert.Equal(["before"], published);
+        Assert.Equal((2L, 0L), (await Unsent("count(*)"), await Unsent("count(error)")));
     }
 
     [Fact]

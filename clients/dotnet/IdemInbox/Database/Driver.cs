@@ -70,7 +70,7 @@ internal sealed class DataSourceDriver : IDriver
             await using var lent = new LentTransaction(connection, transaction);
             var held = await work(connection, async pending =>
             {
-                await lent.RunAsync(() => handler(new(pending, lent, scope?.ServiceProvider), cancellation), cancellation);
+                await lent.RunAsync(pending, () => handler(new(pending, lent, scope?.ServiceProvider), cancellation), cancellation);
                 lent.EnsureOpen();
             });
             await (held != null

@@ -1,4 +1,3 @@
-using System.Collections.Concurrent;
 using Microsoft.Extensions.Logging;
 using Npgsql;
 
@@ -7,11 +6,6 @@ namespace IdemInbox;
 // What operators are told about one consumer.
 internal sealed partial class ConsumerLog(ILogger log, string consumer)
 {
-    private const int MaxReportedEffects = 100;
-
-    // For the whole process, because an IdemInboxClient keeps no log between its calls.
-    private static readonly ConcurrentDictionary<(string Consumer, string Effect), bool> ReportedEffects = [];
-
     private bool hasIgnoredKey;
 
     public static string Explain(Exception error) =>
@@ -26,24 +20,6 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
         var cause = result.Error is { } error ? Explain(error) : $"{result.Outcome}";
         var shown = ErrorText.Printable(id, 200);
         LogVerdict(log, level, consumer, shown, result.Verdict, cause, result.Error);
-    }
-
-    // The message is still published, since a publisher may perform the effect itself.
-    public UnsentMessagePublisher WarnOfEffects(UnsentMessagePublisher publish)
-    {
-        Task PublishAsync(UnsentMessage message, CancellationToken cancellation)
-        {
-            if (message.IsForEffect && ReportedEffects.Count < MaxReportedEffects
-                && ReportedEffects.TryAdd((consumer, message.Destination), true))
-            {
-                var shown = ErrorText.Printable(message.Destination, 200);
-                LogPublishesEffect(log, consumer, shown);
-            }
-            return publish(message, cancellation);
-        }
-
-        // Given null, ProcessAsync() leaves the messages to a sweeper.
-        return publish == null ? null! : PublishAsync;
     }
 
     public void KeyIgnored()
@@ -87,11 +63,6 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
     [LoggerMessage(LogLevel.Warning,
         "Consumer '{Consumer}' ignores the Key of its messages. Only an InboxRunner keeps them in order.")]
     private static partial void LogKeyIgnored(ILogger log, string consumer);
-
-    [LoggerMessage(LogLevel.Warning, "Consumer '{Consumer}': publishes a message that is marked for the effect " +
-        "'{Effect}', so no runner will perform it; unless the publisher performs it, leave the outbox to a runner or " +
-        "relay that has the effect")]
-    private static partial void LogPublishesEffect(ILogger log, string consumer, string effect);
 
     [LoggerMessage(LogLevel.Information,
         "Consumer '{Consumer}' now commits each message of a batch separately, because {Reason}")]

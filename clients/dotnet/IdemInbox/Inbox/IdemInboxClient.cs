@@ -1,5 +1,3 @@
-using Microsoft.Extensions.Logging;
-using Microsoft.Extensions.Logging.Abstractions;
 using Microsoft.Extensions.Options;
 using Npgsql;
 
@@ -10,8 +8,6 @@ public sealed class IdemInboxClient(NpgsqlDataSource database, IOptions<IdemInbo
 {
     private readonly string? schema = options.Value.Schema;
     private readonly TimeSpan publishTimeout = options.Value.PublishTimeout;
-
-    internal ILogger Logger { private get; init; } = NullLogger.Instance;
 
     /// <inheritdoc cref="Inbox.ProcessAsync(NpgsqlDataSource, Claim, Func{NpgsqlConnection, Task}, CancellationToken)"/>
     public Task<Outcome> ProcessAsync(
@@ -70,21 +66,19 @@ public sealed class IdemInboxClient(NpgsqlDataSource database, IOptions<IdemInbo
     public Task<Outcome> ProcessAsync(
         Claim claim, Func<NpgsqlConnection, ClaimOutbox, Task> work, UnsentMessagePublisher publish,
         CancellationToken cancellation = default) =>
-        database.ProcessAsync(InSchema(claim), work, LogOf(claim.Consumer).WarnOfEffects(publish), cancellation);
+        database.ProcessAsync(InSchema(claim), work, publish, cancellation);
 
     /// <summary>Processes a position once, and publishes what its work sends after the commit.</summary>
     public Task<Outcome> ProcessPositionAsync(
         PositionClaim claim, Func<NpgsqlConnection, ClaimOutbox, Task> work, UnsentMessagePublisher publish,
         CancellationToken cancellation = default) =>
-        database.ProcessPositionAsync(InSchema(claim), work, LogOf(claim.Consumer).WarnOfEffects(publish), cancellation);
+        database.ProcessPositionAsync(InSchema(claim), work, publish, cancellation);
 
     /// <inheritdoc cref="Inbox.SweepAsync"/>
     public Task<int> SweepAsync(
         string consumer, UnsentMessagePublisher publish, TimeSpan olderThan, CancellationToken cancellation = default) =>
         Inbox.SweepWithAsync(database, consumer,
             new() { Publisher = publish, SweepAfter = olderThan, Schema = schema, PublishTimeout = publishTimeout }, cancellation);
-
-    private ConsumerLog LogOf(string consumer) => new(Logger, consumer);
 
     private Claim InSchema(Claim claim) => claim with { Schema = claim.Schema ?? schema };
 

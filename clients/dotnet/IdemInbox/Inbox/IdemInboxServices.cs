@@ -2,7 +2,6 @@ using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.DependencyInjection.Extensions;
 using Microsoft.Extensions.Hosting;
 using Microsoft.Extensions.Logging;
-using Microsoft.Extensions.Logging.Abstractions;
 using Microsoft.Extensions.Options;
 using Npgsql;
 
@@ -60,10 +59,7 @@ public static class IdemInboxServices
             .ValidateOnStart();
         // A factory, so that an EF Core application without a data source passes ValidateOnBuild.
         services.TryAddSingleton(provider => new IdemInboxClient(
-            provider.GetRequiredService<NpgsqlDataSource>(), provider.GetRequiredService<IOptions<IdemInboxOptions>>())
-        {
-            Logger = provider.GetService<ILogger<IdemInboxClient>>() ?? NullLogger<IdemInboxClient>.Instance,
-        });
+            provider.GetRequiredService<NpgsqlDataSource>(), provider.GetRequiredService<IOptions<IdemInboxOptions>>()));
         return services;
     }
 

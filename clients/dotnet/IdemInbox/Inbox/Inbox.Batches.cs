@@ -88,7 +88,7 @@ public static partial class Inbox
             await transaction.SaveAsync(Savepoint, cancellation);
             try
             {
-                await OutageGuard.RunAsync(connection, () => work(connection, i));
+                await OutageGuard.RunAsync(connection, claims[i], () => work(connection, i));
                 await transaction.ReleaseAsync(Savepoint, cancellation);    // fails after a swallowed error
             }
             catch (Exception error)

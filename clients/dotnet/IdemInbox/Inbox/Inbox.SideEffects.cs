@@ -17,15 +17,16 @@ public static partial class Inbox
     /// Asks the other system whether an interrupted attempt succeeded. Null leaves that to an operator, who
     /// finds the message in idem_attention.
     /// </param>
-    /// <param name="lease">Longer than the side effect can take. Null uses the consumer's lease.</param>
+    /// <param name="lease">How soon another process may take over after a crash. It is renewed meanwhile. Null uses the consumer's lease.</param>
     /// <param name="cancellation">Ignored once the side effect has happened.</param>
+    /// <exception cref="InvalidOperationException">Inside a handler, the outcome is neither Claimed nor Duplicate.</exception>
     public static async Task<Outcome> ActAsync(
         this NpgsqlDataSource database, Claim claim, Func<Task> act, Func<Task<bool>>? wasDone,
         TimeSpan? lease = null, CancellationToken cancellation = default)
     {
         Task<Outcome> RunAsync(Claim record) =>
             ActInPhasesAsync(database, record, act, wasDone, lease, cancellation);
-        return await (RunningHandler.Current?.GuardActAsync(database, claim, RunAsync) ?? RunAsync(claim));
+        return await (ActGuard.Current?.RunAsync(database, claim, RunAsync) ?? RunAsync(claim));
     }
 
     private static async Task<Outcome> ActInPhasesAsync(
@@ -39,23 +40,50 @@ public static partial class Inbox
             [Sql.Text(claim.Content), Sql.Interval(lease), Sql.Interval(claim.MaxWait)], cancellation));
         var (outcome, attempt) = (Sql.ToOutcome(begun[0]), begun[1]);
 
-        if (outcome == Outcome.Claimed)
-            await act();
-        else if (outcome == Outcome.NeedsReconciliation && wasDone != null)
+        if (outcome == Outcome.NeedsReconciliation && wasDone != null)
         {
             attempt = (await CommitPhaseAsync(database, claim,
                 $"SELECT {prefix}idem_takeover($1, $2, $3)", [Sql.Interval(lease)], cancellation))[0];
             if (attempt is DBNull)
                 return trace.Record(Outcome.InProgress);    // another consumer took over first
-            if (!await wasDone())
+        }
+        else if (outcome != Outcome.Claimed)
+            return trace.Record(outcome);
+
+        var ended = new TaskCompletionSource(TaskCreationOptions.RunContinuationsAsynchronously);
+        var renewing = RenewUntilAsync(ended.Task, database, claim, lease, attempt);
+        try
+        {
+            if (outcome == Outcome.Claimed || !await wasDone!())
                 await act();
         }
-        else
-            return trace.Record(outcome);
+        finally
+        {
+            ended.SetResult();
+            await renewing;
+        }
 
         await CommitPhaseAsync(database, claim,
             $"SELECT {prefix}idem_complete($1, $2, attempt => $3)", [Sql.Value(attempt)], CancellationToken.None);
         return trace.Record(Outcome.Claimed);
+    }
+
+    // Renews whenever a third of the lease has passed. Only the first renewal tells how long the consumer's lease is.
+    private static async Task RenewUntilAsync(Task ended, NpgsqlDataSource database, Claim claim, TimeSpan? lease, object attempt)
+    {
+        var seconds = lease?.TotalSeconds ?? 0;
+        while (!await ended.EndsWithinAsync(TimeSpan.FromSeconds(Math.Clamp(seconds / 3, 0.1, TimeSpan.SecondsPerHour))))
+            try
+            {
+                var row = await CommitPhaseAsync(database, claim,
+                    $"SELECT date_part('epoch', {Sql.Prefix(claim.Schema)}idem_extend($1, $2, $3, $4) - statement_timestamp())",
+                    [Sql.Interval(lease), Sql.Value(attempt)], CancellationToken.None);
+                seconds = (double)row[0];
+            }
+            catch (Exception)
+            {
+                // The side effect cannot be stopped. If the record has been taken away, its completion fails.
+            }
     }
 
     // Runs a statement in autocommit and returns its row. $1 and $2 are the message id and the consumer.

@@ -56,7 +56,7 @@ public static partial class Inbox
             for (var i = 0; i < outcomes.Length; i++)
                 if (outcomes[i] == Outcome.Claimed)
                 {
-                    await OutageGuard.RunAsync(connection, () => work(connection, i));
+                    await OutageGuard.RunAsync(connection, claims[i], () => work(connection, i));
                     ClaimTransaction.EnsureOpen(transaction);
                 }
         }

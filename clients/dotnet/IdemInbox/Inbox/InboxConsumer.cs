@@ -304,8 +304,7 @@ public sealed partial class InboxConsumer
         try
         {
             if (options.Publisher is { } publish)
-                error = await database.PublishAsync(
-                    pending, log.WarnOfEffects(publish).Within(options.PublishTimeout), cancellation) ?? error;
+                error = await database.PublishAsync(pending, publish.Within(options.PublishTimeout), cancellation) ?? error;
             return new(Verdict.Ack, pending.Outcome, error, pending.Value);
         }
         catch (Exception failure) when (!cancellation.IsCancellationRequested)

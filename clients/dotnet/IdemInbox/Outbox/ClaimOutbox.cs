@@ -85,11 +85,11 @@ public sealed class ClaimOutbox
 
     /// <summary>
     /// Returns the committed messages in order, for a framework that publishes them itself. Those that are parked or
-    /// behind a parked one are left out. Those of a stream's earlier positions come first, about 100 at a time.
+    /// for a runner's effect are left out, with those behind them. Those of a stream's earlier positions come first,
+    /// about 100 at a time.
     /// </summary>
     public async Task<IReadOnlyList<UnsentMessage>> GetUnsentAsync(CancellationToken cancellation = default) =>
-        await UnsentMessage.ReadAsync(connection, $"{Sql.Prefix(claim.Schema)}idem_unsent_ready($1, $2)",
-            [Sql.Id(claim.MessageId), Sql.Text(claim.Consumer)], cancellation);
+        [.. (await ReadReadyAsync(cancellation)).TakeWhile(message => !message.IsForEffect)];
 
     /// <summary>Deletes messages that the broker has confirmed.</summary>
     public Task MarkSentAsync(IEnumerable<Guid> ids) =>
@@ -99,6 +99,10 @@ public sealed class ClaimOutbox
     /// <returns>True if it was parked: acknowledge the incoming message. Otherwise have that redelivered.</returns>
     public Task<bool> MarkFailedAsync(Guid id, Exception error) =>
         ClaimPublisher.TryMarkFailedAsync(new HeldConnection(connection), claim.Schema, id, error);
+
+    internal Task<List<UnsentMessage>> ReadReadyAsync(CancellationToken cancellation) =>
+        UnsentMessage.ReadAsync(connection, $"{Sql.Prefix(claim.Schema)}idem_unsent_ready($1, $2)",
+            [Sql.Id(claim.MessageId), Sql.Text(claim.Consumer)], cancellation);
 
     private async Task<Guid> StoreAsync(
         string destination, ReadOnlyMemory<byte>? body, string? headers, InboxProperties? properties,

@@ -83,7 +83,7 @@ internal sealed class HandlerTransaction(Service service, PendingMessage pending
         try
         {
             pending.Handler = new(service, pending.Message.Id, isSendPrepared) { Sent = pending.IsTest ? [] : null };
-            await pending.Handler.RunAsync(() => handle(pending));
+            await handle(pending);
         }
         catch (Exception error)
         {

@@ -66,8 +66,8 @@ internal sealed class Tries(Service service, Storing storing, HandlerOutbox outb
         }
         if (pending.Outcome != Outcome.Claimed)
             return new(pending.Outcome!.Value, []);
-        var sent = (await service.Transactions.UseAsync(
-            (connection, token) => new ClaimOutbox(connection, pending).GetUnsentAsync(token), cancellation)).ToList();
+        var sent = await service.Transactions.UseAsync(
+            (connection, token) => new ClaimOutbox(connection, pending).ReadReadyAsync(token), cancellation);
         // The database returns a message with an ordering key only to a take.
         foreach (var (place, message) in pending.Handler!.Sent!.Index())
             if (message.Properties.OrderingKey != null)
