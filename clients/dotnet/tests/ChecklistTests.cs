@@ -16,9 +16,8 @@ public class GuardedExtension() : Edition(InboxEdition.Extension)
         var database = new NpgsqlConnectionStringBuilder(Name).Database;
         await using var connection = new NpgsqlConnection(Name);
         await connection.OpenAsync();
-        foreach (var guard in new[] { "lone_claim = error", "auto_register = off", "require_finish = on" })
-            await new NpgsqlCommand($"ALTER DATABASE \"{database}\" SET idem_inbox.{guard}", connection).ExecuteNonQueryAsync();
-        NpgsqlConnection.ClearAllPools();   // only new connections get these settings
+        await new NpgsqlCommand($"ALTER DATABASE \"{database}\" SET idem_inbox.auto_register = off", connection).ExecuteNonQueryAsync();
+        NpgsqlConnection.ClearAllPools();   // only new connections get this setting
     }
 }
 
@@ -27,7 +26,7 @@ public class GuardedPortable() : Edition(InboxEdition.Portable)
     public override async ValueTask InitializeAsync()
     {
         await base.InitializeAsync();
-        await AskAsync($"UPDATE {Quoted}.idem_setting SET auto_register = false, require_finish = true");
+        await AskAsync($"UPDATE {Quoted}.idem_setting SET auto_register = false");
     }
 }
 

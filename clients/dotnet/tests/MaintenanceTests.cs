@@ -108,7 +108,7 @@ public class MaintenanceTests(PortableEdition edition, ExtensionEdition other) :
 
     async Task AddExpiredRecordAsync()
     {
-        await Ask("SELECT idem_claim('old', $consumer)");
+        await Ask("SELECT idem_claim('old', $consumer); SELECT idem_complete()");
         await Ask("SELECT idem_age('30 days')");
     }
 

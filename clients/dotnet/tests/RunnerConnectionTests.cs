@@ -61,7 +61,7 @@ public class RunnerConnectionTests(PortableEdition edition) : RunnerBase(edition
     [Fact]
     public async Task Neither_waiting_copies_nor_a_hung_sweep_keep_the_spare_connection()
     {
-        await Ask("SELECT idem_claim('old', $consumer); SELECT idem_send('out', 'left over')");
+        await Ask("SELECT idem_claim('old', $consumer); SELECT idem_send('out', 'left over'); SELECT idem_complete()");
         var hanging = 0;
         Task Hang()
         {

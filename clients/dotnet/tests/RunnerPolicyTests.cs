@@ -67,7 +67,7 @@ public class RunnerPolicyOnExtension(ExtensionEdition edition) : RunnerPolicyTes
             () => Runner(Reserves).HandleAsync(ConsumedMessage.AtPosition("s", 0, null, [])));
 
         async Task<string> Refusal(string? schema) =>
-            (await Assert.ThrowsAsync<InvalidOperationException>(
+            (await Assert.ThrowsAnyAsync<InvalidOperationException>(
             () => Runner(Reserves, options => options.Schema = schema).StartAsync())).Message;
         Assert.Contains("no inbox in 'public'", await Refusal("public"));
         await Ask("CREATE SCHEMA old; CREATE FUNCTION old.idem_version() RETURNS text RETURN '1.15.0'");

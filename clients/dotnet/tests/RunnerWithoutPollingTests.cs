@@ -61,7 +61,7 @@ public class RunnerWithoutPollingTests(PortableEdition edition) : RunnerBase(edi
         var runner = Runner(Reserves, options =>
             (options.Polling, options.Slots, options.TimeLimit) = (false, 1, TimeSpan.FromSeconds(1)));
         // The first message's publish keeps the only slot for longer than the time limit.
-        await Ask("SELECT idem_claim('1', $consumer); SELECT idem_send('out', 'left over')");
+        await Ask("SELECT idem_claim('1', $consumer); SELECT idem_send('out', 'left over'); SELECT idem_complete()");
         var publishing = new TaskCompletionSource();
         runner.SetDefaultPublisher((_, _) =>
         {
