@@ -233,10 +233,13 @@ internal sealed class GroupMember
     }
 
     // One at a time, because a new group asks about all its partitions at once.
-    private Task<bool> MayHaveForgottenAsync(ConsumeResult<byte[]?, byte[]?> record)
+    private Task<bool> MayHaveForgottenAsync(ConsumeResult<byte[]?, byte[]?> record, bool hasOffset)
     {
         var message = KafkaRecords.ToMessage(record, redelivered: false);
-        var lookup = lastLookup.ContinueWith(_ => runner.MayHaveForgottenAsync(message), TaskScheduler.Default).Unwrap();
+        // A new consumer may read a topic's whole past.
+        async Task<bool> AskAsync() =>
+            await runner.MayHaveForgottenAsync(message) && (hasOffset || !await runner.HasForgottenNothingAsync());
+        var lookup = lastLookup.ContinueWith(_ => AskAsync(), TaskScheduler.Default).Unwrap();
         lastLookup = lookup;
         return lookup;
     }

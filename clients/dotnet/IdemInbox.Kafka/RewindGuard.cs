@@ -9,7 +9,8 @@ namespace IdemInbox;
 //
 // Records are processed in about the order of their offsets. If the inbox cannot have forgotten the
 // first of a rewind, it knows the later ones too, so only still older ones are looked up.
-internal sealed class RewindGuard(Func<Record, Task<bool>> mayHaveForgotten, bool refuseOldRecords, ILogger log)
+// mayHaveForgotten is also told whether the group has an offset.
+internal sealed class RewindGuard(Func<Record, bool, Task<bool>> mayHaveForgotten, bool refuseOldRecords, ILogger log)
 {
     private const string Remedy = "Stop the group, and set the offset at which it should continue, "
         + "as with kafka-consumer-groups.sh --reset-offsets.";
@@ -34,7 +35,7 @@ internal sealed class RewindGuard(Func<Record, Task<bool>> mayHaveForgotten, boo
         }
         if (position < 0 || (offset < rewoundFrom && timestamp < oldestCleared))
         {
-            lookup ??= mayHaveForgotten(record);
+            lookup ??= mayHaveForgotten(record, position >= 0);
             if (!lookup.IsCompleted)
                 return false;
             if (lookup.GetAwaiter().GetResult())
@@ -52,8 +53,10 @@ internal sealed class RewindGuard(Func<Record, Task<bool>> mayHaveForgotten, boo
         problem += position >= 0
             ? $" and could take effect twice, because the group had reached offset {rewoundFrom}"
             : ", and the group has no offset there. If its offsets have expired, records can take effect twice";
+        var remedy = position >= 0 ? Remedy
+            : $"{Remedy} If the consumer has never processed these records, turn the option RefuseOldRecords off.";
         if (position >= 0 || refuseOldRecords)
-            throw new KafkaException(new Error(ErrorCode.Local_AutoOffsetReset, $"{problem}. {Remedy}"));
+            throw new KafkaException(new Error(ErrorCode.Local_AutoOffsetReset, $"{problem}. {remedy}"));
         log.OldRecords(problem);
     }
 }

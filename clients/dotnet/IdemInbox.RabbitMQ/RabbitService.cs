@@ -2,6 +2,7 @@ using Microsoft.Extensions.Hosting;
 using Microsoft.Extensions.Logging;
 using RabbitMQ.Client;
 using RabbitMQ.Client.Events;
+using RabbitMQ.Client.Exceptions;
 
 namespace IdemInbox;
 
@@ -14,6 +15,10 @@ internal sealed record RabbitQueue(string Name, TimeSpan? Reread)
         Reread is { } age ? new() { [StreamOffset] = $"{Math.Ceiling(age.TotalSeconds)}s" } : null;
 }
 
+internal sealed class StreamRefusedException(string queue) : InvalidOperationException(
+    $"The queue '{queue}' is a stream, which skips what is published while the consumer is away. " +
+    "Set the option Reread, or call FromRabbitMQStream().");
+
 // Keeps a runner subscribed to a queue until the host stops.
 internal sealed partial class RabbitService(
     InboxRunner runner, ConnectionFactory broker, RabbitQueue queue, RabbitPublisher publisher,
@@ -22,7 +27,6 @@ internal sealed partial class RabbitService(
     private static readonly TimeSpan ReconnectDelay = TimeSpan.FromSeconds(1);
 
     private readonly string source = $"queue '{queue.Name}'";
-    private bool hasWarnedOfStream;
 
     // The client drops the connection at a message that it cannot decode, such as one with a
     // decimal of 29 places. Each time, that costs all prefetched messages a delivery, until a quorum
@@ -47,6 +51,12 @@ internal sealed partial class RabbitService(
             {
                 await ConsumeAsync(stopping.Token);
             }
+            catch (StreamRefusedException)
+            {
+                Environment.ExitCode = 1;   // the host stops, but would report success
+                await StopRunnerAsync();
+                throw;
+            }
             catch (Exception error)
             {
                 if (!stopping.IsCancellationRequested)
@@ -55,6 +65,11 @@ internal sealed partial class RabbitService(
             await Task.Delay(ReconnectDelay, stopping.Token)
                 .ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
         }
+        await StopRunnerAsync();
+    }
+
+    private async Task StopRunnerAsync()
+    {
         await runner.StopAsync(CancellationToken.None);
         await publisher.DisposeAsync();
     }
@@ -71,7 +86,7 @@ internal sealed partial class RabbitService(
             // Twice the slots, so that a slot that becomes free need not wait for the broker.
             var prefetch = (ushort)Math.Min(2L * runner.Slots, ushort.MaxValue);
             using var subscription = new RabbitSubscription(
-                runner, channel, queue, limit: fetchesSingly ? prefetch : null, WarnOfStream);
+                runner, channel, queue, limit: fetchesSingly ? prefetch : null, () => IsStreamAsync(connection, stopping));
             await channel.BasicQosAsync(0, fetchesSingly ? (ushort)1 : prefetch, global: false, stopping);
             await channel.BasicConsumeAsync(
                 queue.Name, autoAck: false, consumerTag: "", queue.Arguments, subscription, stopping);
@@ -108,17 +123,22 @@ internal sealed partial class RabbitService(
         ReplyCode: Constants.SyntaxError or Constants.FrameError,
     };
 
-    private void WarnOfStream()
+    // Only a stream accepts an offset.
+    private async Task<bool> IsStreamAsync(IConnection connection, CancellationToken stopping)
     {
-        if (!hasWarnedOfStream)
-            LogStream(log, runner.Name, queue.Name);
-        hasWarnedOfStream = true;
+        await using var spare = await connection.CreateChannelAsync(cancellationToken: stopping);
+        await spare.BasicQosAsync(0, 1, global: false, stopping);
+        try
+        {
+            await spare.BasicConsumeAsync(queue.Name, autoAck: false, consumerTag: "",
+                new Dictionary<string, object?> { [RabbitQueue.StreamOffset] = "next" }, new AsyncDefaultBasicConsumer(spare), stopping);
+            return true;
+        }
+        catch (OperationInterruptedException error) when (error.ShutdownReason?.ReplyCode == Constants.PreconditionFailed)
+        {
+            return false;
+        }
     }
-
-    [LoggerMessage(LogLevel.Error,
-        "Consumer '{Consumer}': queue '{Queue}' seems to be a stream, which skips what is published " +
-        "while the consumer is away. Set the option Reread, or call FromRabbitMQStream().")]
-    private static partial void LogStream(ILogger log, string consumer, string queue);
 
     [LoggerMessage(LogLevel.Information, "Consumer '{Consumer}' has subscribed to queue '{Queue}'")]
     private static partial void LogSubscribed(ILogger log, string consumer, string queue);

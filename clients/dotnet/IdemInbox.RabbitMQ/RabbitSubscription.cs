@@ -6,7 +6,7 @@ namespace IdemInbox;
 
 // Gives the deliveries of one channel to a runner, up to a limit if any, and acknowledges them.
 internal sealed class RabbitSubscription(
-    InboxRunner runner, IChannel channel, RabbitQueue queue, ulong? limit, Action warnOfStream)
+    InboxRunner runner, IChannel channel, RabbitQueue queue, ulong? limit, Func<Task<bool>> isStream)
     : AsyncDefaultBasicConsumer(channel), IDisposable
 {
     private readonly TaskCompletionSource<Exception?> lost =
@@ -14,6 +14,7 @@ internal sealed class RabbitSubscription(
 
     private readonly CancellationTokenSource ended = new();
     private readonly ConcurrentDictionary<Task, bool> unsettled = [];
+    private bool isKnownQueue;
 
     // Why the subscription has ended, or null if it has reached its limit.
     public Task<Exception?> Lost => lost.Task;
@@ -23,18 +24,18 @@ internal sealed class RabbitSubscription(
     // The broker delivers the waiting messages again, so they are dropped here.
     public void Dispose() => ended.Cancel();
 
-    // Returns at once, because the runner's slots limit the concurrency.
-    public override Task HandleBasicDeliverAsync(
+    // Does not wait for the handler, because the runner's slots limit the concurrency.
+    public override async Task HandleBasicDeliverAsync(
         string consumerTag, ulong deliveryTag, bool redelivered, string exchange, string routingKey,
         IReadOnlyBasicProperties properties, ReadOnlyMemory<byte> body,
         CancellationToken cancellationToken = default)
     {
         if (deliveryTag > limit)
             lost.TrySetResult(null);
+        if (!Lost.IsCompleted && !isKnownQueue && queue.Reread == null && properties.Headers?.ContainsKey(RabbitQueue.StreamOffset) == true)
+            await RefuseStreamAsync();
         if (Lost.IsCompleted)   // it would overtake a message that has to be delivered again
-            return Task.CompletedTask;
-        if (queue.Reread == null && properties.Headers?.ContainsKey(RabbitQueue.StreamOffset) == true)
-            warnOfStream();
+            return;
         var message = new ConsumedMessage(
             RabbitProperties.Text(properties.MessageId), body.ToArray(),
             RabbitProperties.Plain(properties.Headers))
@@ -46,7 +47,6 @@ internal sealed class RabbitSubscription(
         var settling = SettleAsync(deliveryTag, message);
         unsettled[settling] = true;
         _ = settling.ContinueWith(task => unsettled.Remove(task, out _), TaskScheduler.Default);
-        return Task.CompletedTask;
     }
 
     public override Task HandleBasicCancelAsync(
@@ -56,6 +56,21 @@ internal sealed class RabbitSubscription(
     public override Task HandleChannelShutdownAsync(object channel, ShutdownEventArgs reason) =>
         Task.FromResult(
             lost.TrySetResult(new IOException($"The channel closed: {reason.ReplyText}")));
+
+    // A message that was copied from a stream into a queue keeps its header, so the broker has to be asked.
+    private async Task RefuseStreamAsync()
+    {
+        try
+        {
+            isKnownQueue = !await isStream();
+            if (!isKnownQueue)
+                lost.TrySetResult(new StreamRefusedException(queue.Name));
+        }
+        catch (Exception error)
+        {
+            lost.TrySetResult(error);
+        }
+    }
 
     private async Task SettleAsync(ulong tag, ConsumedMessage message)
     {

@@ -23,7 +23,9 @@ internal static class StandaloneHost
             .AddRunner(name, DataSourceDriver.From(handler), _ => options with { }));
         using var host = builder.Build();
         var services = host.Services.GetServices<IHostedService>().OfType<BackgroundService>().ToList();
+        var exitCode = Environment.ExitCode;
         await host.RunAsync(cancellation);
+        Environment.ExitCode = exitCode;    // the caller gets the exception instead
         // A source that fails stops the host, which does not pass the error on.
         foreach (var service in services)
             if (service.ExecuteTask is { IsFaulted: true } failed)

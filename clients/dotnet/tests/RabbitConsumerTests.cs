@@ -22,6 +22,33 @@ public class RabbitConsumerTests(ExtensionEdition edition) : RunnerBase(edition)
         }, stopping.Token);
 
     [Fact]
+    public async Task A_stream_without_Reread_ends_the_consumer()
+    {
+        await using var stream = await TestQueue.CreateAsync();
+        await stream.BecomeStreamAsync();
+        var running = Consume(stream, Reserves);
+        await Wait.UntilAsync(async () =>
+        {
+            await stream.PublishAsync("1");     // a subscription begins at the stream's end
+            return running.IsCompleted;
+        });
+        Assert.Contains("Set the option Reread", (await Assert.ThrowsAnyAsync<InvalidOperationException>(() => running)).Message);
+        Assert.Equal("", await Orders());
+    }
+
+    [Fact]
+    public async Task A_message_that_was_copied_from_a_stream_is_processed()
+    {
+        await using var queue = await TestQueue.CreateAsync();
+        for (var order = 1; order <= 2; order++)
+            await queue.PublishAsync($"{order}", headers: new() { ["x-stream-offset"] = 7L });
+        var running = Consume(queue, Reserves);
+        await UntilOrders(2);
+        await stopping.CancelAsync();
+        await running;
+    }
+
+    [Fact]
     public async Task Failures_are_stored_and_acknowledged_and_a_deleted_queue_is_awaited()
     {
         await using var queue = await TestQueue.CreateAsync();

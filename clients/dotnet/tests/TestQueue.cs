@@ -46,6 +46,13 @@ public sealed class TestQueue : IAsyncDisposable
             Name + suffix, exclusive: false, autoDelete: false, arguments: arguments);
     }
 
+    public async Task BecomeStreamAsync()
+    {
+        await DeleteAsync();
+        await channel.QueueDeclareAsync(Name, durable: true, exclusive: false, autoDelete: false,
+            new Dictionary<string, object?> { ["x-queue-type"] = "stream" });
+    }
+
     public Task DeleteAsync(string suffix = "") => channel.QueueDeleteAsync(Name + suffix);
 
     public async Task PublishAsync(string? id, string body = "", Dictionary<string, object?>? headers = null) =>

@@ -110,16 +110,8 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable, IHasInbox
         ConsumedMessage message, CancellationToken cancellation = default)
     {
         Validate(message);
-        var (arrival, answer) = (messages.Identify(message), false);
-        await service.Lifetime.WhileRunningAsync(async waiting =>
-        {
-            await startup.WaitAsync(waiting);
-            answer = await service.Lifetime.PersistAsync(() => service.Transactions.UseAsync(
-                (connection, token) =>
-                    new Retention(connection, service.Inbox.Schema, Name).MayHaveForgottenAsync(arrival, token),
-                waiting), waiting);
-        }, cancellation);
-        return answer;
+        var arrival = messages.Identify(message);
+        return await AskAsync((retention, token) => retention.MayHaveForgottenAsync(arrival, token), cancellation);
     }
 
     /// <summary>Does nothing, because every inbox that a runner accepts supports message keys.</summary>
@@ -230,6 +222,21 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable, IHasInbox
         startup.StartWithHostAsync(cancellation);
 
     internal void RequirePolling(string source) => service.RequirePolling(source);
+
+    internal Task<bool> HasForgottenNothingAsync() =>
+        AskAsync((retention, token) => retention.HasForgottenNothingAsync(token), CancellationToken.None);
+
+    private async Task<bool> AskAsync(Func<Retention, CancellationToken, Task<bool>> question, CancellationToken cancellation)
+    {
+        var answer = false;
+        await service.Lifetime.WhileRunningAsync(async waiting =>
+        {
+            await startup.WaitAsync(waiting);
+            answer = await service.Lifetime.PersistAsync(() => service.Transactions.UseAsync(
+                (connection, token) => question(new(connection, service.Inbox.Schema, Name), token), waiting), waiting);
+        }, cancellation);
+        return answer;
+    }
 
     private static void Validate(ConsumedMessage message)
     {

@@ -15,6 +15,14 @@ internal sealed class Retention(NpgsqlConnection connection, string schema, stri
             || (DateTimeOffset.UtcNow - timestamp).TotalSeconds > await ReadSecondsAsync(cancellation);
     }
 
+    // Whether the consumer is younger than its retention. A role that cannot read its age must assume that it is not.
+    public async Task<bool> HasForgottenNothingAsync(CancellationToken cancellation) =>
+        await connection.ScalarAsync(
+            "SELECT has_column_privilege($1, 'created_at', 'SELECT')", [Sql.Text($"{prefix}idem_consumer")], cancellation) is true
+        && await connection.ScalarAsync(
+            $"SELECT created_at > now() - {prefix}idem_get_retention(name) FROM {prefix}idem_consumer WHERE name = $1",
+            [Sql.Text(consumer)], cancellation) is not false;
+
     private async Task<bool> HasRecordAsync(string id, CancellationToken cancellation)
     {
         try

@@ -8,7 +8,7 @@ internal static class WindowScripts
     public static string Run(string script)
     {
         var (events, settled) = (new List<string>(), new TaskCompletionSource());
-        var guard = new RewindGuard(record =>
+        var guard = new RewindGuard((record, _) =>
         {
             events.Add($"ask {record.Offset}");
             return Task.FromResult(record.Message.Timestamp.UnixTimestampMs < 5);
