@@ -1,3 +1,4 @@
+using System.Data.Common;
 using Microsoft.EntityFrameworkCore;
 using Microsoft.EntityFrameworkCore.Infrastructure;
 using Microsoft.EntityFrameworkCore.Storage;
@@ -55,6 +56,9 @@ public static class InboxOfDbContext
     internal static IdemInboxOptions? OptionsOf(DbContext context) =>
         context.GetService<IDbContextOptions>().FindExtension<CoreOptionsExtension>()
             ?.ApplicationServiceProvider?.GetService<IOptions<IdemInboxOptions>>()?.Value;
+
+    internal static bool WorksOn(this DbContext context, DbConnection connection) =>
+        context.Database.IsRelational() && context.Database.GetDbConnection() == connection;
 
     // The work saves its changes itself.
     internal static async Task<Outcome> ProcessOnceAsync(

@@ -1,3 +1,4 @@
+using System.Runtime.ExceptionServices;
 using MassTransit;
 
 namespace IdemInbox;
@@ -6,20 +7,16 @@ namespace IdemInbox;
 // retry and redelivery policies, and this filter, which lies outside them, moves the message to the error queue.
 internal sealed class FinalFailure : IFilter<ConsumeContext>
 {
-    public static void ThrowIfKnown(ConsumeContext context)
-    {
-        if (context.ReceiveContext.TryGetPayload(out Slot? slot) && slot.Error != null)
-            throw slot.Error;
-    }
-
-    // Returns false if the pipeline lacks this filter. The caller then throws, and so does each retry, at once.
+    // Returns false for a message that is not the delivery's own, such as a batch.
     public static bool TryLeave<T>(ConsumeContext<T> context, string consumerType, Exception error) where T : class
     {
-        var slot = context.ReceiveContext.GetOrAddPayload(() => new Slot(null));
-        slot.Error = error;
-        if (slot.Outer == null || !slot.Outer.TryGetMessage(out ConsumeContext<T>? message))
+        if (!context.ReceiveContext.TryGetPayload(out Slot? slot) || !slot.Outer.TryGetMessage(out ConsumeContext<T>? message))
             return false;
-        slot.Notify = () => message.NotifyFaulted(context.ReceiveContext.ElapsedTime, consumerType, error);
+        slot.Fail = async () =>
+        {
+            await message.NotifyFaulted(context.ReceiveContext.ElapsedTime, consumerType, error);
+            ExceptionDispatchInfo.Throw(error);
+        };
         return true;
     }
 
@@ -27,20 +24,16 @@ internal sealed class FinalFailure : IFilter<ConsumeContext>
     {
         var slot = context.ReceiveContext.GetOrAddPayload(() => new Slot(context));
         await next.Send(context);
-        if (slot.Notify == null)
-            return;
-        await slot.Notify();
-        throw slot.Error!;
+        if (slot.Fail != null)
+            await slot.Fail();
     }
 
     public void Probe(ProbeContext context) => context.CreateFilterScope("idem_inbox_final_failure");
 
-    private sealed class Slot(ConsumeContext? outer)
+    private sealed class Slot(ConsumeContext outer)
     {
-        public ConsumeContext? Outer => outer;
+        public ConsumeContext Outer => outer;
 
-        public Exception? Error { get; set; }
-
-        public Func<Task>? Notify { get; set; }
+        public Func<Task>? Fail { get; set; }
     }
 }

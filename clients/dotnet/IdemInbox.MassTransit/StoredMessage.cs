@@ -92,7 +92,7 @@ internal sealed record StoredMessage : OutboxMessageContext
         }
         catch (Exception error) when (error is JsonException or UriFormatException)
         {
-            throw new InvalidMessageException($"Message {row.Id} was not stored by UseIdemInboxAndOutbox().", error);
+            throw new InvalidMessageException($"Message {row.Id} was not stored by UseIdemInbox().", error);
         }
     }
 

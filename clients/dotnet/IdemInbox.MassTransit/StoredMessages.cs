@@ -9,15 +9,11 @@ namespace IdemInbox;
 // The storage behind MassTransit's outbox pipe, which it passes through twice: to consume, and to deliver.
 internal sealed class StoredMessages<T>(
     Delivery<T> delivery, OutboxConsumeOptions options, IServiceProvider services, IPipe<OutboxConsumeContext<T>> pipe)
-    : OutboxConsumeContextProxy<T>(delivery, options, services), IOutgoingMessages where T : class
+    : OutboxConsumeContextProxy<T>(delivery, options, services) where T : class
 {
     private readonly List<StoredMessage> messages = [];
     private readonly List<Guid> delivered = [];
     private bool consumed, finished;
-
-    public ConsumeContext Holder => this;
-
-    public bool SendsBeforeCommit => false;
 
     public override bool ContinueProcessing { get; set; } = true;
 
@@ -53,6 +49,7 @@ internal sealed class StoredMessages<T>(
 
     public override Task RemoveOutboxMessages() => DiscardAsync();
 
+    // One try, in the claim's transaction. EnableRetryOnFailure() may make several.
     public async Task ConsumeAsync(DbContext database)
     {
         await DiscardAsync();
@@ -100,6 +97,7 @@ internal sealed class StoredMessages<T>(
             }
         }, CancellationToken);
 
+    // The consumer failed, but a filter inside the inbox's has dealt with that, and may have sent a redelivery.
     public Task AfterRollbackAsync() => DeliverAsync();
 
     private Task DeliverAsync()

@@ -23,7 +23,9 @@ internal sealed partial class OutgoingEnvelopes(MessageContext messages)
     private IEnvelopeTransaction? Outbox => messages.Transaction is MessageContext ? null : messages.Transaction;
 
     // Wolverine's EF Core middleware collects domain events, saves and commits.
-    public bool AreInOutboxOf(DbContext database) => WolverineInternals.ContextOf(Outbox) == database;
+    public object? SavedContext => WolverineInternals.ContextOf(Outbox);
+
+    public bool AreInOutboxOf(DbContext database) => SavedContext == database;
 
     // Wolverine's own saga storage has a connection to itself.
     public bool AreInSagaStorage => WolverineInternals.IsPlainTransaction(Outbox);

@@ -18,9 +18,9 @@ public static class WolverineInbox
         options.Policies.AddMiddleware(typeof(IdemInboxMiddleware<TContext>));
         options.Policies.Add(new SagaCommitOrder(typeof(IdemInboxMiddleware<TContext>)));
         options.Policies.Add(new FinalFailures());
-        // Wolverine cannot construct a context that is pooled, or whose options are scoped.
+        options.Policies.Add(new ContextsFromScope(options.Services));
         options.CodeGeneration.AlwaysUseServiceLocationFor<TContext>();
-        options.Services.TryAddScoped<HandlerServices>();
+        options.Services.AddIdemInbox().TryAddScoped<HandlerServices>();
         options.CodeGeneration.AlwaysUseServiceLocationFor<HandlerServices>();
         options.OnException<InvalidDataException>().MoveToErrorQueue();
         return options;

@@ -40,7 +40,7 @@ public class BusTests
                         if (ignoresInvalidData)
                             retry.Ignore<InvalidDataException>();
                     });
-                    memory.UseConsumeFilter(typeof(IdemInboxFilter<>), context);
+                    memory.UseIdemInbox<DbContext>(context);
                     memory.ReceiveEndpoint("both", both => both.ConfigureConsumers(context));
                 });
             }).BuildServiceProvider();

@@ -1,4 +1,4 @@
-// UseIdemInboxAndOutbox(), beyond what every registration does.
+// The messages that MassTransit's consumers store with their claims.
 using Bookstore;
 using IdemInbox;
 using MassTransit;
@@ -56,9 +56,6 @@ public abstract class MassTransitOutboxTests(Edition edition) : MassTransitTests
     public record Special : Accepted;
 
     int refusals;
-
-    protected override void Register(IReceiveEndpointConfigurator endpoint, IRegistrationContext context) =>
-        endpoint.UseIdemInboxAndOutbox<BookstoreContext>(context);
 
     Task<object?> Unsent() => Server.AskAsync($"SELECT count(*) FROM {Edition.Quoted}.idem_outbox JOIN {Edition.Quoted}.idem_consumer " +
         $"USING (consumer_id) WHERE name = '{Name}.work' AND message_id = '{Id}'");
@@ -154,7 +151,4 @@ public abstract class MassTransitOutboxTests(Edition edition) : MassTransitTests
         await DeliverAsync(2);
         Assert.Equal("fault event", await HeardAsync());
     }
-
-    [Fact]
-    public Task Redelivery_on_a_consumer_rolls_back() => RedeliveryOnAConsumerAsync();
 }

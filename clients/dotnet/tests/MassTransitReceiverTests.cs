@@ -14,21 +14,14 @@ using Microsoft.Extensions.DependencyInjection;
 
 namespace Packages;
 
-public class MassTransitReceiversWithInbox(PortableEdition edition) : MassTransitReceiverTests(edition, stores: false);
-
-public class MassTransitReceiversWithOutbox(ExtensionEdition edition) : MassTransitReceiverTests(edition, stores: true);
-
-public sealed class MassTransitExtension : GuardedExtension;
+public class MassTransitReceiversOnExtension(ExtensionEdition edition) : MassTransitReceiverTests(edition);
 
 public sealed class MassTransitPortable : GuardedPortable;
 
-public class MassTransitReceiversWithInboxAndGuards(MassTransitExtension edition)
-    : MassTransitReceiverTests(edition, stores: false), IClassFixture<MassTransitExtension>;
+public class MassTransitReceiversWithGuards(MassTransitPortable edition)
+    : MassTransitReceiverTests(edition), IClassFixture<MassTransitPortable>;
 
-public class MassTransitReceiversWithOutboxAndGuards(MassTransitPortable edition)
-    : MassTransitReceiverTests(edition, stores: true), IClassFixture<MassTransitPortable>;
-
-public abstract class MassTransitReceiverTests(Edition edition, bool stores) : EditionTests(edition), IAsyncDisposable
+public abstract class MassTransitReceiverTests(Edition edition) : EditionTests(edition), IAsyncDisposable
 {
     // A future needs default constructors.
     public record Work(int Order, Guid CorrelationId = default) : CorrelatedBy<Guid>
@@ -262,13 +255,7 @@ public abstract class MassTransitReceiverTests(Edition edition, bool stores) : E
         bus.AddJobSagaStateMachines();
     }
 
-    void UseInbox(IConsumePipeConfigurator pipe, IRegistrationContext context)
-    {
-        if (stores)
-            pipe.UseIdemInboxAndOutbox<BookstoreContext>(context, messageTypes);
-        else
-            pipe.UseIdemInbox<BookstoreContext>(context, messageTypes);
-    }
+    void UseInbox(IConsumePipeConfigurator pipe, IRegistrationContext context) => pipe.UseIdemInbox<BookstoreContext>(context, messageTypes);
 
     // Only the given queues are registered as consumers. By default, the inbox is on the bus.
     async Task StartAsync(
@@ -312,7 +299,6 @@ public abstract class MassTransitReceiverTests(Edition edition, bool stores) : E
     [Theory]
     [InlineData("bus")]
     [InlineData("endpoints")]
-    [InlineData("filter")]
     public async Task A_job_is_submitted_once_and_keeps_what_it_saves(string position)
     {
         await StartAsync($"{JobQueues} done completed", bus =>
@@ -326,8 +312,6 @@ public abstract class MassTransitReceiverTests(Edition edition, bool stores) : E
         {
             if (position == "bus")
                 UseInbox(memory, context);
-            else if (position == "filter")
-                memory.UseConsumeFilter(typeof(IdemInboxFilter<>), context);
         });
         await Bus.Publish(new Encode());
         await ExpectAsync("1 2 3");

@@ -1,4 +1,4 @@
-// Redeliveries, faults and outgoing messages with MassTransit, under each way to register the inbox.
+// Redeliveries, faults and outgoing messages with MassTransit.
 using System.Collections.Concurrent;
 using Bookstore;
 using IdemInbox;
@@ -8,38 +8,6 @@ using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Options;
 
 namespace Packages;
-
-public class MassTransitWithFilter(PortableEdition edition) : MassTransitTests(edition)
-{
-    protected override void Register(IReceiveEndpointConfigurator endpoint, IRegistrationContext context) =>
-        endpoint.UseConsumeFilter(typeof(IdemInboxFilter<>), context);
-}
-
-public class MassTransitWithInbox(PortableEdition edition) : MassTransitTests(edition)
-{
-    protected override void Register(IReceiveEndpointConfigurator endpoint, IRegistrationContext context) =>
-        endpoint.UseIdemInbox<BookstoreContext>(context);
-
-    [Fact]
-    public Task Redelivery_on_a_consumer_rolls_back() => RedeliveryOnAConsumerAsync();
-
-    [Theory]
-    [InlineData(1)]
-    [InlineData(2)]
-    public async Task A_copy_that_fails_before_the_inbox_is_redelivered_as_the_same_message(int failing)
-    {
-        var copies = 0;
-        Endpoint = (endpoint, _) =>
-        {
-            endpoint.UseScheduledRedelivery(policy => policy.Intervals(Moment));
-            endpoint.UseExecute(_ => Assert.NotEqual(failing, ++copies));
-        };
-        await StartAsync(async (_, database, run) => Add(database, run));
-        await DeliverAsync(failing == 1 ? 2 : 1);
-        await DeliverAsync(3);
-        Assert.Equal("1", await Orders());
-    }
-}
 
 public abstract class MassTransitTests(Edition edition) : EditionTests(edition), IAsyncDisposable
 {
@@ -129,8 +97,6 @@ public abstract class MassTransitTests(Edition edition) : EditionTests(edition),
 
     Action<IConsumerConfigurator<Worker>>? Consumer { get; set; }
 
-    protected abstract void Register(IReceiveEndpointConfigurator endpoint, IRegistrationContext context);
-
     public async ValueTask DisposeAsync()
     {
         GC.SuppressFinalize(this);
@@ -142,7 +108,6 @@ public abstract class MassTransitTests(Edition edition) : EditionTests(edition),
     {
         handler = work;
         var collection = Server.AddTo(new ServiceCollection()).AddSingleton(this)
-            .AddScoped<DbContext>(scope => scope.GetRequiredService<BookstoreContext>())
             .AddIdemInbox(options => options.ConsumerPrefix = Name + ".")
             .AddMassTransit(bus =>
             {
@@ -155,7 +120,7 @@ public abstract class MassTransitTests(Edition edition) : EditionTests(edition),
                     {
                         endpoint.ConcurrentMessageLimit = 1;
                         Endpoint?.Invoke(endpoint, context);
-                        Register(endpoint, context);
+                        endpoint.UseIdemInbox<BookstoreContext>(context);
                         endpoint.ConfigureConsumer(context, Consumer);
                     });
                     memory.ReceiveEndpoint("listener", endpoint =>
@@ -419,9 +384,7 @@ public abstract class MassTransitTests(Edition edition) : EditionTests(edition),
     {
         Endpoint = (endpoint, _) =>
         {
-            // The bare filter cannot get past a redelivery policy.
-            if (this is not MassTransitWithFilter)
-                endpoint.UseDelayedRedelivery(policy => policy.Intervals(Moment));
+            endpoint.UseDelayedRedelivery(policy => policy.Intervals(Moment));
             endpoint.UseMessageRetry(retry => retry.Immediate(2));
         };
         await StartAsync(async (_, database, run) =>
@@ -449,7 +412,25 @@ public abstract class MassTransitTests(Edition edition) : EditionTests(edition),
         Assert.Equal("event", await HeardAsync());
     }
 
-    protected async Task RedeliveryOnAConsumerAsync()
+    [Theory]
+    [InlineData(1)]
+    [InlineData(2)]
+    public async Task A_copy_that_fails_before_the_inbox_is_redelivered_as_the_same_message(int failing)
+    {
+        var copies = 0;
+        Endpoint = (endpoint, _) =>
+        {
+            endpoint.UseScheduledRedelivery(policy => policy.Intervals(Moment));
+            endpoint.UseExecute(_ => Assert.NotEqual(failing, ++copies));
+        };
+        await StartAsync(async (_, database, run) => Add(database, run));
+        await DeliverAsync(failing == 1 ? 2 : 1);
+        await DeliverAsync(3);
+        Assert.Equal("1", await Orders());
+    }
+
+    [Fact]
+    public async Task Redelivery_on_a_consumer_rolls_back()
     {
         Consumer = consumer => consumer.UseDelayedRedelivery(policy => policy.Intervals(Moment));
         await StartAsync(async (context, database, run) =>

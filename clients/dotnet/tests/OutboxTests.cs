@@ -97,7 +97,7 @@ public class OutboxTests(Database test)
                 bus.UsingInMemory((context, memory) => memory.ReceiveEndpoint("outbox", endpoint =>
                 {
                     endpoint.UseInMemoryOutbox(context);
-                    endpoint.UseConsumeFilter(typeof(IdemInboxFilter<>), context);
+                    endpoint.UseIdemInbox<DbContext>(context);
                     endpoint.ConfigureConsumers(context);
                 }));
             }).BuildServiceProvider();

@@ -11,11 +11,7 @@ using Microsoft.Extensions.DependencyInjection;
 
 namespace Packages;
 
-public class RoutingSlipWithInbox(PortableEdition edition) : RoutingSlipTests(edition, stores: false);
-
-public class RoutingSlipWithOutbox(ExtensionEdition edition) : RoutingSlipTests(edition, stores: true);
-
-public abstract class RoutingSlipTests(Edition edition, bool stores) : EditionTests(edition), IReceiveObserver
+public class RoutingSlipTests(ExtensionEdition edition) : EditionTests(edition), IReceiveObserver
 {
     public record Item(int Order, string Plan);
 
@@ -238,10 +234,7 @@ public abstract class RoutingSlipTests(Edition edition, bool stores) : EditionTe
                     if (redelivers)
                         memory.UseDelayedRedelivery(policy => policy.Intervals(1));
                     memory.UseMessageRetry(retry => retry.Immediate(1));
-                    if (stores)
-                        memory.UseIdemInboxAndOutbox<BookstoreContext>(context);
-                    else
-                        memory.UseIdemInbox<BookstoreContext>(context);
+                    memory.UseIdemInbox<BookstoreContext>(context);
                     memory.ConfigureEndpoints(context);
                     memory.ReceiveEndpoint("listener", endpoint =>
                     {

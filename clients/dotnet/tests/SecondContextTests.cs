@@ -1,13 +1,10 @@
 // Handlers that use another DbContext than the one that is saved with the claim.
 using Bookstore;
 using IdemInbox;
-using MassTransit;
 using Microsoft.EntityFrameworkCore;
 using Microsoft.EntityFrameworkCore.Storage;
 using Microsoft.Extensions.DependencyInjection;
-using Microsoft.Extensions.Hosting;
 using Microsoft.Extensions.Logging;
-using Wolverine;
 
 namespace Packages;
 
@@ -107,51 +104,6 @@ public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
         Assert.Equal(used, constructed);
     }
 
-    [Theory]
-    [InlineData("MassTransit")]
-    [InlineData("Wolverine")]
-    public Task A_bus_only_warns_of_it_once(string bus) =>
-        bus == "Wolverine" ? RunBusAsync<WolverineShop>(bus) : RunBusAsync<MassTransitShop>(bus);
-
-    // The warning comes once for each class of context.
-    async Task RunBusAsync<TShop>(string bus) where TShop : BookstoreContext, IStore, ISecondStore
-    {
-        var builder = Host.CreateEmptyApplicationBuilder(null);
-        builder.Services.AddLogging(logging => logging.AddProvider(this))
-            .AddIdemInbox(options => options.Schema = Edition.Schema)
-            .AddDbContext<TShop>(options => options.UseNpgsql(Server.Name))
-            .AddScoped<IStore>(scope => scope.GetRequiredService<TShop>()).AddScoped<ISecondStore, TShop>();
-        if (bus == "Wolverine")
-            builder.UseWolverine(options =>
-            {
-                options.Discovery.DisableConventionalDiscovery().IncludeType(typeof(Reserving));
-                options.CodeGeneration.AlwaysUseServiceLocationFor<IStore>();
-                options.CodeGeneration.AlwaysUseServiceLocationFor<ISecondStore>();
-                options.UseIdemInbox<TShop>();
-            });
-        else
-            builder.Services.AddMassTransit(registration =>
-            {
-                registration.AddConsumer<ReserveConsumer>();
-                registration.UsingInMemory((context, memory) =>
-                {
-                    memory.UseIdemInboxAndOutbox<TShop>(context);
-                    memory.ConfigureEndpoints(context);
-                });
-            });
-        using var host = builder.Build();
-        await host.StartAsync();
-        foreach (var number in new[] { 1, 2, 3 })
-        {
-            var message = new ReserveOrder(Name, number);
-            await (bus == "Wolverine"
-                ? host.MessageBus().InvokeAsync(message) : host.Services.GetRequiredService<IBus>().Publish(message));
-            await UntilOrders(number);
-            Assert.Equal(number == 1 ? 0 : 1, Lines($"second instance of {typeof(TShop).Name}").Length);
-        }
-        await host.StopAsync();
-    }
-
     Reservation Row(InboxWork work) => new() { Consumer = Name, OrderId = work.Message.Id[0] - '0', Title = "Dune" };
 
     // Returns how the handler gets its context.
@@ -223,31 +175,6 @@ public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
             return second.Database.UseTransaction(own.Database.CurrentTransaction!.GetDbTransaction());
         }
     }
-
-    public interface IStore;
-
-    public interface ISecondStore;
-
-    public record ReserveOrder(string Consumer, int Number);
-
-    public static class Reserving
-    {
-        public static void Handle(ReserveOrder order, IStore own, ISecondStore second)
-        {
-            ((DbContext)own).Add(new Reservation { Consumer = order.Consumer, OrderId = order.Number, Title = "Dune" });
-            if (order.Number > 1)
-                ((DbContext)second).Add(new Reservation { Consumer = order.Consumer, OrderId = 0, Title = "Dune" });
-        }
-    }
-
-    public class ReserveConsumer(IStore own, ISecondStore second) : IConsumer<ReserveOrder>
-    {
-        public async Task Consume(ConsumeContext<ReserveOrder> context) => Reserving.Handle(context.Message, own, second);
-    }
-
-    public class WolverineShop(DbContextOptions<WolverineShop> options) : BookstoreContext(options), IStore, ISecondStore;
-
-    public class MassTransitShop(DbContextOptions<MassTransitShop> options) : BookstoreContext(options), IStore, ISecondStore;
 
     sealed class Shop : BookstoreContext, IShop
     {

@@ -6,6 +6,7 @@ internal enum ContextEvent
 {
     Tracking,
     Saving,
+    WillWrite,      // a listener that throws prevents it
     WroteRows,
     WroteDirectly,
 }
@@ -16,6 +17,7 @@ internal sealed class ContextEvents : IObserver<DiagnosticListener>, IObserver<K
     private const string Tracking = $"{UntypedContext.EfCore}.ChangeTracking.StartedTracking";
     private const string Saving = $"{UntypedContext.EfCore}.Update.SaveChangesStarting";
     private const string Saved = $"{UntypedContext.EfCore}.Update.SaveChangesCompleted";
+    private const string Executing = $"{UntypedContext.EfCore}.Database.Command.CommandExecuting";
     private const string Executed = $"{UntypedContext.EfCore}.Database.Command.CommandExecuted";
 
     private static readonly AsyncLocal<Listener?> Current = new();
@@ -42,7 +44,7 @@ internal sealed class ContextEvents : IObserver<DiagnosticListener>, IObserver<K
     public void OnNext(DiagnosticListener value)
     {
         if (value.Name == UntypedContext.EfCore)
-            value.Subscribe(this, name => name is Tracking or Saving or Saved or Executed && Current.Value?.Notify != null);
+            value.Subscribe(this, name => name is Tracking or Saving or Saved or Executing or Executed && Current.Value?.Notify != null);
     }
 
     public void OnNext(KeyValuePair<string, object?> value)
@@ -52,6 +54,7 @@ internal sealed class ContextEvents : IObserver<DiagnosticListener>, IObserver<K
             Tracking => ContextEvent.Tracking,
             Saving => ContextEvent.Saving,
             Saved when UntypedContext.WroteRows(value.Value!) => ContextEvent.WroteRows,
+            Executing when UntypedContext.WillWrite(value.Value!) => ContextEvent.WillWrite,
             Executed when UntypedContext.WroteDirectly(value.Value!) => ContextEvent.WroteDirectly,
             _ => null,
         };

@@ -1,5 +1,4 @@
 using System.Collections.Concurrent;
-using System.Reflection;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Logging;
 
@@ -9,7 +8,7 @@ namespace IdemInbox;
 // changes in another one of its scope, which would otherwise be recorded as processed without its work.
 internal sealed partial class UnsavedContextGuard(IServiceCollection services, string consumer, ILogger log)
 {
-    private readonly ConcurrentDictionary<Type, ServiceDescriptor[]> registrations = [];
+    private readonly ScopedContexts scoped = new(services);
     private readonly ConcurrentDictionary<string, bool> warnings = [];
 
     // For a runner that is registered without a context.
@@ -19,33 +18,11 @@ internal sealed partial class UnsavedContextGuard(IServiceCollection services, s
     [LoggerMessage(LogLevel.Warning, "Consumer '{Consumer}': {Problem}")]
     private static partial void LogProblem(ILogger log, string consumer, string problem);
 
-    private static IEnumerable<object?> Resolve(IServiceProvider scope, ServiceDescriptor service)
-    {
-        try
-        {
-            return scope.GetKeyedServices(service.ServiceType, service.ServiceKey);
-        }
-        catch (Exception)
-        {
-            return [];      // it works only in a web request, so the handler did not get it either
-        }
-    }
-
     private void WarnOnce(string problem)
     {
         if (warnings.TryAdd(problem, true))
             LogProblem(log, consumer, problem);
     }
-
-    // Any other context, such as a singleton or a background task's, may be in use or be saved later.
-    private bool EndsWith(IServiceProvider scope, UntypedContext context) =>
-        context.HasOptionsFrom(scope) || registrations.GetOrAdd(context.Type, RegistrationsOf).Any(service =>
-            service.Lifetime == ServiceLifetime.Transient || Resolve(scope, service).Contains(context.Instance));
-
-    private ServiceDescriptor[] RegistrationsOf(Type context) => [.. services.Where(service =>
-        service.Lifetime != ServiceLifetime.Singleton && context.IsAssignableTo(
-            (service.IsKeyedService ? service.KeyedImplementationType : service.ImplementationType)
-            ?? service.ServiceType))];
 
     // Watches the handlers of one transaction. own is the context that is saved with the claim, and
     // hasJoined tells whether another one works on its connection.
@@ -103,7 +80,8 @@ internal sealed partial class UnsavedContextGuard(IServiceCollection services, s
 
         private void Check(UntypedContext context, InboxWork work)
         {
-            var states = DroppedStates(context, work.Services);
+            var states = guard.scoped.DroppedStates(context, work.Services,
+                own?.Entries().Where(entry => hasSavedOwn || entry.State != "Unchanged").Select(entry => entry.Entity) ?? []);
             if (states.Length == 0)
                 return;
             var problem = $"The handler left unsaved changes in {NameOf(context)}. {Remedy(context)}";
@@ -119,23 +97,6 @@ internal sealed partial class UnsavedContextGuard(IServiceCollection services, s
                     $"{problem} This try has also committed work outside the claim, which a replay would repeat.");
             else
                 throw new InvalidOperationException(problem);
-        }
-
-        private string[] DroppedStates(UntypedContext context, IServiceProvider scope)
-        {
-            try
-            {
-                if (!guard.EndsWith(scope, context) || context.Changes().ToList() is not [_, ..] changes)
-                    return [];
-                var handedOver = own?.Entries().Where(entry => hasSavedOwn || entry.State != "Unchanged")
-                    .Select(entry => entry.Entity) ?? [];
-                return [.. changes.ExceptBy(handedOver, change => change.Entity, ReferenceEqualityComparer.Instance)
-                    .Select(change => change.State)];
-            }
-            catch (TargetInvocationException error) when (error.InnerException is InvalidOperationException)
-            {
-                return [];      // the context has been disposed, or is in no state to be saved
-            }
         }
 
         private bool IsSecondInstance(UntypedContext context) => context.Type == own?.Type;

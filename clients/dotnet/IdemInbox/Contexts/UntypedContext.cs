@@ -27,9 +27,11 @@ internal readonly partial record struct UntypedContext(object Instance)
             return false;
         if ($"{Read(commandEvent, "ExecuteMethod")}" == "ExecuteNonQuery" && Read(commandEvent, "Result") is int rows and >= 0)
             return rows > 0;
-        return $"{Read(commandEvent, "CommandSource")}" is "ExecuteSqlRaw" or "FromSqlQuery"
-            && WritingSql().IsMatch(((DbCommand)Read(commandEvent, "Command")).CommandText);
+        return SourceOf(commandEvent) is "ExecuteSqlRaw" or "FromSqlQuery" && HasWritingSql(commandEvent);
     }
+
+    public static bool WillWrite(object commandEvent) => Read(commandEvent, "Context") != null
+        && SourceOf(commandEvent) is not ("LinqQuery" or "ValueGenerator") && HasWritingSql(commandEvent);
 
     public IEnumerable<(object Entity, string State)> Entries()
     {
@@ -55,6 +57,10 @@ internal readonly partial record struct UntypedContext(object Instance)
     [GeneratedRegex(@"^\s*CALL\b|\b(INSERT\s+INTO|UPDATE\b.+\bSET|DELETE\s+FROM|MERGE\s+INTO)\b",
         RegexOptions.IgnoreCase | RegexOptions.Singleline | RegexOptions.CultureInvariant)]
     private static partial Regex WritingSql();
+
+    private static string SourceOf(object commandEvent) => $"{Read(commandEvent, "CommandSource")}";
+
+    private static bool HasWritingSql(object commandEvent) => WritingSql().IsMatch(((DbCommand)Read(commandEvent, "Command")).CommandText);
 
     private static object Read(object owner, string name) =>
         owner.GetType().GetProperty(name)!.GetValue(owner)!;

@@ -27,6 +27,12 @@ public sealed class IdemInboxOptions
     /// </summary>
     public IDictionary<Uri, string> ConsumerNames { get; } = new Dictionary<Uri, string>();
 
+    /// <summary>
+    /// Lets a handler of MassTransit or Wolverine write through a second instance of its DbContext, and leave
+    /// unsaved changes in other contexts. A retry repeats such a write, and such changes are lost.
+    /// </summary>
+    public bool AllowUnsavedChanges { get; set; }
+
     /// <summary>How long the maintenance service sleeps when nothing is due. The default is 10 seconds.</summary>
     public TimeSpan MaintenanceInterval { get; set; } = TimeSpan.FromSeconds(10);
 
@@ -57,6 +63,7 @@ public static class IdemInboxServices
             .Validate(options => options.SweepAfter >= TimeSpan.Zero, "SweepAfter must not be negative.")
             .Validate(options => options.PublishTimeout.TotalDays is > 0 and <= 1, "PublishTimeout must be positive, and at most one day.")
             .ValidateOnStart();
+        services.TryAddSingleton(new ScopedContexts(services));
         // A factory, so that an EF Core application without a data source passes ValidateOnBuild.
         services.TryAddSingleton(provider => new IdemInboxClient(
             provider.GetRequiredService<NpgsqlDataSource>(), provider.GetRequiredService<IOptions<IdemInboxOptions>>()));
