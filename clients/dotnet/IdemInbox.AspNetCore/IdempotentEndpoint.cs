@@ -106,7 +106,13 @@ internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerCo
                 await changes.BeginAsync(http.RequestAborted);
                 var response = await work(transaction.Connection);
                 await transaction.EndWorkAsync();
-                if (await changes.MustSaveAsync(http.RequestAborted))
+                var mustSave = await changes.MustSaveAsync(http.RequestAborted);
+                if (changes.Dropped.Count > 0 && options.UnsavedChanges == UnsavedChanges.Auto)
+                    throw new InvalidOperationException(
+                        $"{claim.Consumer} left changes to {string.Join(", ", changes.Dropped)} that may or may not be meant to be " +
+                        "saved, so the request is rolled back. Call SaveChanges(), or set IdempotencyKeyOptions.UnsavedChanges " +
+                        "to Save, or to Discard if they only shape the response.");
+                if (mustSave)
                     await transaction.SaveAsync(http.RequestAborted);
                 if (changes.Dropped.Count > 0)
                     LogUnsaved(Log(http), claim.Consumer, changes.Dropped);

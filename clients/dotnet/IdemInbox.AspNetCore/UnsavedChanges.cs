@@ -4,11 +4,10 @@ namespace IdemInbox;
 public enum UnsavedChanges
 {
     /// <summary>
-    /// If the handler never called SaveChanges(), saves them, except for assignments to a column
-    /// that the request has changed by other means, such as ExecuteUpdate(). The first assignment
-    /// that an endpoint saves logs a warning. If it did call SaveChanges(), saves what it added,
-    /// removed or passed to Update() afterwards, but neither an assignment, which may only shape
-    /// the response, nor the changes of a save that failed.
+    /// Saves what is clearly meant to be saved, and fails the request for anything else: an assignment after
+    /// SaveChanges(), which may only shape the response, an assignment to a column that the request has changed
+    /// by other means, such as ExecuteUpdate(), and the changes of a save that failed. The first assignment
+    /// that an endpoint saves logs a warning.
     /// </summary>
     Auto = 1,
 
@@ -19,7 +18,7 @@ public enum UnsavedChanges
     Discard,
 
     /// <summary>
-    /// Like Auto, but saves no assignment to any column of a row that the request has updated by
+    /// Drops the changes for which Auto fails, and any assignment to a row that the request has updated by
     /// other means.
     /// </summary>
     AutoByRow,

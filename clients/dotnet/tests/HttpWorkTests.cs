@@ -38,12 +38,25 @@ public sealed class HttpWorkTests(PortableEdition edition) : EditionTests(editio
         return (int)response.StatusCode;
     }
 
+    async Task ExpectRefusalAsync(string entities)
+    {
+        Assert.Equal((500, 500), (await PostAsync(), await PostAsync()));
+        Assert.Contains($"{Name} left changes to {entities}", warnings.Last());
+    }
+
+    // On the default, a request that would drop changes fails instead.
     async Task ExpectAsync(
         string plan, string expected, string dropped, Action<IdempotencyKeyOptions>? configure = null,
         string assigned = "")
     {
         var id = await Baskets.CreateAsync(Server);
         await StartAsync((Baskets context) => context.Play(id, plan), configure);
+        if (configure == null && dropped != "")
+        {
+            await ExpectRefusalAsync(dropped);
+            Assert.Equal(Baskets.Unchanged, await Baskets.ShowAsync(Server, id));
+            return;
+        }
         Assert.True(await PostAsync() == 200, string.Join('\n', warnings));
         Assert.Equal(200, await PostAsync());
         Assert.Equal(expected, await Baskets.ShowAsync(Server, id));
@@ -77,8 +90,15 @@ public sealed class HttpWorkTests(PortableEdition edition) : EditionTests(editio
     [InlineData("add invalid, save fails, add", "note 0 abc town 0 0", "BasketLine")]
     [InlineData("add, save and keep", "note 0 abc town 0 0", "")]
     [InlineData("begin, total, add, roll back", Baskets.Unchanged, "")]
-    public Task By_default_only_assignments_after_a_save_and_failed_saves_are_dropped(string plan, string expected, string dropped) =>
-        ExpectAsync(plan, expected, dropped);
+    public async Task Only_assignments_after_a_save_and_failed_saves_are_not_saved(string plan, string expected, string dropped)
+    {
+        await ExpectAsync(plan, expected, dropped);
+        if (dropped == "")
+            return;
+        await app.DisposeAsync();
+        warnings.Clear();
+        await ExpectAsync(plan, expected, dropped, ByRow);
+    }
 
     [Theory]
     [InlineData("total", "note 2 ab town 0 0", "", "Basket")]
@@ -107,16 +127,16 @@ public sealed class HttpWorkTests(PortableEdition edition) : EditionTests(editio
     [InlineData("bulk, note", "new 2 ab town 0 0", "", "Basket")]
     [InlineData("note, detect, bulk", "new 2 ab town 0 0", "", "Basket")]
     [InlineData("bulk, reload, note", "new 2 ab town 0 0", "", "Basket")]
-    [InlineData("bulk, total, total", "note 2 ab town 0 0", "Basket", "")]
-    [InlineData("bulk, reload, total", "note 2 ab town 0 0", "Basket", "")]
-    [InlineData("npgsql, total, total, note", "new 2 ab town 0 0", "Basket", "Basket")]
+    [InlineData("bulk, total, total", Baskets.Unchanged, "Basket", "")]
+    [InlineData("bulk, reload, total", Baskets.Unchanged, "Basket", "")]
+    [InlineData("npgsql, total, total, note", Baskets.Unchanged, "Basket", "")]
     [InlineData("bulk, parts, extra", "note 2 ab new 1 1", "", "Basket, Place")]
     [InlineData("bulk, address", "note 2 ab new 0 0", "", "Place")]
     [InlineData("bulk, remove line, receipt", "note 2 b town 0 0 receipt", "", "Basket")]
-    [InlineData("raw parts, parts, extra, note", "new 0 ab city 3 2", "Basket, Place", "Basket")]
-    [InlineData("raw parts, address", "note 0 ab city 3 2", "Basket", "")]
+    [InlineData("raw parts, parts, extra, note", Baskets.Unchanged, "Basket, Place", "")]
+    [InlineData("raw parts, address", Baskets.Unchanged, "Basket", "")]
     [InlineData("begin, bulk, roll back, total", "note 2 ab town 0 0", "", "Basket")]
-    [InlineData("bulk delete, rename first", "note 0 b town 0 0", "BasketLine", "")]
+    [InlineData("bulk delete, rename first", Baskets.Unchanged, "BasketLine", "")]
     public Task Without_a_save_an_assignment_is_saved_unless_the_request_changed_its_column(
         string plan, string expected, string dropped, string assigned) =>
         ExpectAsync(plan, expected, dropped, assigned: assigned);
@@ -133,20 +153,22 @@ public sealed class HttpWorkTests(PortableEdition edition) : EditionTests(editio
             await Server.AskAsync($"""UPDATE "Basket" SET "Total" = -2 WHERE "Id" = {id}""");
             context.Play(id, $"{step}, total, note");
         });
-        Assert.Equal(200, await PostAsync());
-        Assert.Equal("new 0 ab town 0 0", await Baskets.ShowAsync(Server, id));
+        Assert.Equal(500, await PostAsync());
+        Assert.Equal("note -2 ab town 0 0", await Baskets.ShowAsync(Server, id));
     }
 
     [Theory]
     [InlineData("count = 1", false, "5 new new")]
-    [InlineData("count = 1", true, "5 old old")]
-    [InlineData(""" "Lid" = '{"Text": "sql"}' """, false, "5 new sql")]
-    [InlineData(""" "Lid" = NULL """, false, "5 new ")]
-    [InlineData(""" "Stickers" = '[{"Text": "sql"}]' || "Stickers" """, false, "5 sql old new")]
+    [InlineData("count = 1", true, null)]
+    [InlineData(""" "Lid" = '{"Text": "sql"}' """, false, null)]
+    [InlineData(""" "Lid" = NULL """, false, null)]
+    [InlineData(""" "Stickers" = '[{"Text": "sql"}]' || "Stickers" """, false, null)]
     public async Task JSON_counts_as_one_column_and_a_row_version_as_all(
-        string update, bool versioned, string expected)
+        string update, bool versioned, string? expected)
     {
         await Crates.CreateAsync(Server);
+        await using var original = new Crates(Server);
+        var before = $"{original.Load()}";
         void Assign(Crates context)
         {
             var crate = context.Load();
@@ -154,9 +176,9 @@ public sealed class HttpWorkTests(PortableEdition edition) : EditionTests(editio
             (crate.Slots[0].Size, crate.Stickers[0].Text, crate.Lid!.Text) = (5, "new", "new");
         }
         await StartAsync(versioned ? (Delegate)Assign : (UnversionedCrates each) => Assign(each));
-        Assert.True(await PostAsync() == 200, string.Join('\n', warnings));
+        Assert.Equal(expected == null ? 500 : 200, await PostAsync());
         await using var reader = new Crates(Server);
-        Assert.Equal(expected, $"{reader.Load()}");
+        Assert.Equal(expected ?? before, $"{reader.Load()}");
     }
 
     [Fact]
@@ -167,7 +189,7 @@ public sealed class HttpWorkTests(PortableEdition edition) : EditionTests(editio
         await StartAsync((UnversionedCrates context) =>
         {
             var crate = context.Load();
-            (crate.Padding, crate.Pocket!.Size, crate.Lid) = (new() { Size = 2 }, 3, new() { Text = "new" });
+            (crate.Padding, crate.Lid) = (new() { Size = 2 }, new() { Text = "new" });
             context.ChangeTracker.DetectChanges();
             context.Run("UPDATE crate SET count = 1, size = NULL");
         });
@@ -187,7 +209,7 @@ public sealed class HttpWorkTests(PortableEdition edition) : EditionTests(editio
             var basket = await rows.SingleAsync();
             await rows.ExecuteUpdateAsync(set => set.SetProperty(row => row.Total, row => row.Total + 2));
             return basket.Total += 2;
-        });
+        }, ByRow);
         // In this edition, any contended lock can cause a 409.
         await Parallel.ForAsync(0, 100, new ParallelOptions { MaxDegreeOfParallelism = 10 },
             async (request, _) => await Wait.UntilAsync(async () => await PostAsync($"{request}") != 409));
@@ -212,8 +234,8 @@ public sealed class HttpWorkTests(PortableEdition edition) : EditionTests(editio
             basket.Note = "saved";
             return inComplexType ? basket.Box.Size += 2 : basket.Total += 2;
         });
-        Assert.Equal(200, await PostAsync());
-        Assert.Equal("saved 0 ab town 0 0", await Baskets.ShowAsync(Server, id));
+        await ExpectRefusalAsync("Basket");
+        Assert.StartsWith("note ", await Baskets.ShowAsync(Server, id));
     }
 
     [Fact]
