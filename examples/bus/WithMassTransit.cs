@@ -2,7 +2,6 @@ using IdemInbox;
 using MassTransit;
 using Microsoft.EntityFrameworkCore;
 using Microsoft.Extensions.DependencyInjection;
-using Npgsql;
 
 namespace Bookstore;
 
@@ -41,15 +40,10 @@ public static class WithMassTransit
                 {
                     retry.Intervals(100, 1000, 5000);
                     retry.Ignore<InvalidDataException>();
-                    // A retry would repeat what a handler wrote after it had ended its transaction.
-                    retry.Ignore<InvalidOperationException>(error => error.Data.Contains("IdemInbox.TransactionEnded"));
                 });
-                rabbit.UseIdemInboxAndOutbox<BookstoreContext>(context);
+                rabbit.UseIdemInbox<BookstoreContext>(context);
                 rabbit.ConfigureEndpoints(context);
             });
         });
-        // Sends what a consumer stored, if its own message has ended in the error queue.
-        services.AddSingleton(_ => NpgsqlDataSource.Create(postgres))
-            .AddIdemInboxSweeper(typeof(TConsumer).Name, provider => provider.GetRequiredService<IBus>().SendUnsentAsync);
     }
 }

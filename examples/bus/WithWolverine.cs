@@ -23,11 +23,7 @@ public static class WithWolverine
         services.AddWolverine(options =>
         {
             options.UseRabbitMq(broker).AutoProvision();
-            options.ListenToRabbitQueue("reserve-stock").ProcessInline()
-                // For senders other than Wolverine. By default each delivery without a GUID gets a new
-                // id, so its copies would all be processed. The inbox dead-letters an empty one.
-                .UseInterop((_, mapper) => mapper.MapIncomingProperty(envelope => envelope.Id,
-                    (envelope, sent) => envelope.Id = Guid.TryParse(sent.MessageId, out var id) ? id : Guid.Empty));
+            options.ListenToRabbitQueue("reserve-stock");
             options.UseIdemInbox<BookstoreContext>();
             options.OnAnyException().RetryWithCooldown(100.Milliseconds(), 1.Seconds(), 5.Seconds());
         });

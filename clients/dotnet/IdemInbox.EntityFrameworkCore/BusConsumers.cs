@@ -1,20 +1,19 @@
 using System.Collections.Concurrent;
 using System.Runtime.CompilerServices;
-using Microsoft.Extensions.Logging;
 
 namespace IdemInbox;
 
-// Names the consumers of one application's bus listeners, and warns if two listeners are one consumer. It refuses
-// nothing, because listeners that never get the same id can share a consumer.
-internal sealed partial class BusConsumers(IdemInboxOptions options)
+// Names the consumers of one application's bus listeners. Two listeners that are one consumer skip each other's
+// messages after a fan-out, so that is refused unless both were given the name.
+internal sealed class BusConsumers(IdemInboxOptions options)
 {
-    private const string Remedy = "Name each listener in IdemInboxOptions.ConsumerNames. A new name has no records, so first " +
-        "copy the old ones, as 'Consumer names' in docs/packages/dotnet.md describes.";
+    private const string Remedy = "Give each listener a name in IdemInboxOptions.ConsumerNames.";
+
+    private const string Renaming = "Any new name has no records, so first copy the old ones, as 'Consumer names' in docs/packages/dotnet.md describes.";
 
     private static readonly IdemInboxOptions Defaults = new();
     private static readonly ConditionalWeakTable<IdemInboxOptions, BusConsumers> Applications = [];
 
-    private readonly ConcurrentDictionary<Uri, bool> checkedListeners = [];
     private readonly ConcurrentDictionary<string, Uri> firstListeners = [];
 
     public static BusConsumers Of(IdemInboxOptions? options) => Applications.GetValue(options ?? Defaults, key => new(key));
@@ -22,37 +21,27 @@ internal sealed partial class BusConsumers(IdemInboxOptions options)
     // Stored records have these names, so the formula must never change. Without a path, the last segment is "/".
     public static string DerivedName(Uri address, string? prefix) => prefix + address.Segments[^1];
 
-    public string NameOf(Uri address, ILogger? log)
+    public string NameOf(Uri address) => options.ConsumerNames.TryGetValue(WithoutQuery(address), out var name)
+        ? options.ConsumerPrefix + name : DerivedName(address, options.ConsumerPrefix);
+
+    // Returns the listener's name, or throws if that is unsafe.
+    public string Admit(Uri address)
     {
-        // A query, such as "?temporary=true", only configures the listener.
-        var listener = address.Query == "" ? address : new(address.GetLeftPart(UriPartial.Path));
-        var consumer = options.ConsumerNames.TryGetValue(listener, out var name)
-            ? options.ConsumerPrefix + name : DerivedName(address, options.ConsumerPrefix);
-        if (log != null && checkedListeners.TryAdd(listener, true))
-            WarnIfShared(listener, consumer, log);
+        var (listener, consumer) = (WithoutQuery(address), NameOf(address));
+        // The other listener may be in another process.
+        if (!IsNamed(listener) && listener.AbsolutePath == "/")
+            throw new InvalidOperationException(
+                $"The listener {listener} has no path, so it would share the consumer '{consumer}' with every other such listener, " +
+                $"and they would skip each other's messages. {Remedy} If it is the only one, the name \"/\" keeps its records. {Renaming}");
+        var first = firstListeners.GetOrAdd(consumer, listener);
+        if (first != listener && !(IsNamed(first) && IsNamed(listener)))
+            throw new InvalidOperationException(
+                $"The listeners {first} and {listener} would be one consumer, '{consumer}', and skip each other's messages. {Remedy} {Renaming}");
         return consumer;
     }
 
-    private void WarnIfShared(Uri listener, string consumer, ILogger log)
-    {
-        var first = firstListeners.GetOrAdd(consumer, listener);
-        // Two listeners that were given the same name share it on purpose.
-        if (first != listener && !(IsNamed(first) && IsNamed(listener)))
-            LogShared(log, first, listener, consumer);
-        // The other listener may be in another process.
-        else if (!IsNamed(listener) && listener.AbsolutePath == "/")
-            LogNoPath(log, listener, consumer);
-    }
+    // A query, such as "?temporary=true", only configures the listener.
+    private static Uri WithoutQuery(Uri address) => address.Query == "" ? address : new(address.GetLeftPart(UriPartial.Path));
 
     private bool IsNamed(Uri listener) => options.ConsumerNames.ContainsKey(listener);
-
-    [LoggerMessage(LogLevel.Warning,
-        "The listeners {First} and {Second} are one consumer, '{Consumer}'. If both get a message with the same id, " +
-        "one of them skips it. " + Remedy)]
-    private static partial void LogShared(ILogger log, Uri first, Uri second, string consumer);
-
-    [LoggerMessage(LogLevel.Warning,
-        "The listener {Listener} has no path, so it shares the consumer '{Consumer}' with any other such listener, even in " +
-        "another process. If two get a message with the same id, one of them skips it. " + Remedy)]
-    private static partial void LogNoPath(ILogger log, Uri listener, string consumer);
 }

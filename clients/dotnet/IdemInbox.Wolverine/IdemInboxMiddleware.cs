@@ -49,7 +49,7 @@ public static class IdemInboxMiddleware<TContext> where TContext : DbContext
     {
         var envelope = context.Envelope!;
         var caller = envelope.Destination == null ? Current.Value : null;
-        var claim = ClaimOf(database, envelope, context);
+        var claim = ClaimOf(database, envelope);
         scope.Acts = claim == null ? null : new(claim, (NpgsqlConnection)database.Database.GetDbConnection());
         Current.Value = scope;
         Scopes.AddOrUpdate(database, scope);
@@ -78,14 +78,13 @@ public static class IdemInboxMiddleware<TContext> where TContext : DbContext
         ? scope : throw new InvalidOperationException("BeforeAsync() was not called with this DbContext.");
 
     // Null for a message from this process, which no broker redelivers.
-    private static Claim? ClaimOf(TContext database, Envelope envelope, MessageContext context)
+    private static Claim? ClaimOf(TContext database, Envelope envelope)
     {
         if (envelope.Destination is null or { Scheme: "local" })
             return null;
-        if (envelope.Id == Guid.Empty)
-            throw new InvalidDataException("The message has no id.");
+        var id = SenderIds.Of(envelope) ?? throw new InvalidDataException("The message has no id.");
         var options = InboxOfDbContext.OptionsOf(database);
-        var consumer = BusConsumers.Of(options).NameOf(envelope.Destination, context.Runtime.Logger);
-        return new(envelope.Id, consumer, Convert.ToBase64String(envelope.Data!)) { Schema = options?.Schema };
+        var consumer = BusConsumers.Of(options).NameOf(envelope.Destination);
+        return new(id, consumer, Convert.ToBase64String(envelope.Data!)) { Schema = options?.Schema };
     }
 }

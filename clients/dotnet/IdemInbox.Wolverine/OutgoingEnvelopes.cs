@@ -4,6 +4,7 @@ using Microsoft.EntityFrameworkCore.Storage;
 using Microsoft.Extensions.Logging;
 using Npgsql;
 using Wolverine;
+using Wolverine.Configuration;
 using Wolverine.Persistence.Durability;
 using Wolverine.Runtime;
 
@@ -35,7 +36,7 @@ internal sealed partial class OutgoingEnvelopes(MessageContext messages)
     {
         if (Outbox == null || AreInOutboxOf(database))
             return false;
-        if (messages.Envelope is { Destination.Scheme: not "local" } incoming && Warned.TryAdd($"message {incoming.MessageType}", true))
+        if (messages.Envelope is { Destination.Scheme: not "local" } incoming && Warned.TryAdd($"{incoming.MessageType}", true))
             LogOtherTransaction(messages.Runtime.Logger, incoming.MessageType, database.GetType().Name);
         return true;
     }
@@ -51,15 +52,39 @@ internal sealed partial class OutgoingEnvelopes(MessageContext messages)
         await messages.ClearAllAsync();
     }
 
-    public async Task BeforeCommitAsync(DbContext database)
+    // The redelivery after a crash is a duplicate, so a message that is only in memory at the commit would be lost.
+    public void RequireDurable()
     {
-        if (Outbox != null || messages.Storage is NullMessageStore || Unstored().Count == 0)
+        if (messages.Outstanding.FirstOrDefault(envelope => MustBeStored(envelope) && !IsDurable(envelope)) is { } envelope)
+            throw Unstorable(envelope, messages.Storage is NullMessageStore
+                ? "Give Wolverine a message store in the claim's database." : "Call UseDurableOutbox() on that endpoint.");
+    }
+
+    public async Task BeforeCommitAsync(DbContext database, bool hasClaim)
+    {
+        if (hasClaim)
+            RequireDurable();
+        if (Outbox != null || messages.Storage is NullMessageStore || Unstored() is not [_, ..] unstored)
             return;
-        if (HoldsTheStore(database) && WolverineInternals.OutboxIn(
-                database.Database.CurrentTransaction!.GetDbTransaction(), messages.Storage) is { } outbox)
+        if (await StoreInAsync(database) is { } store
+            && WolverineInternals.OutboxIn(database.Database.CurrentTransaction!.GetDbTransaction(), store) is { } outbox)
             await StoreAsync(outbox);
-        else if (Warned.TryAdd($"context {database.GetType()}", true))
-            LogElsewhere(messages.Runtime.Logger, database.GetType().Name);
+        else if (hasClaim && unstored.Find(MustBeStored) is { } envelope)
+            throw Unstorable(envelope, $"Give Wolverine's message store and {database.GetType().Name} the same connection string.");
+    }
+
+    // Returns the message's store if the context's transaction can write to it. A context that maps Wolverine's
+    // tables may reach the same database by another way, such as a pooler.
+    public async Task<IMessageStore?> StoreInAsync(DbContext database)
+    {
+        var store = messages.Storage is MultiTenantedMessageStore tenants ? await tenants.GetDatabaseAsync(messages.TenantId) : messages.Storage;
+        if (WolverineInternals.DataSourceOf(store) is not { ConnectionString: var settings })
+            return null;
+        var (theirs, ours) = (new NpgsqlConnectionStringBuilder(settings),
+            new NpgsqlConnectionStringBuilder(database.Database.GetDbConnection().ConnectionString));
+        return (theirs.Host, theirs.Port, theirs.Database, theirs.Username) == (ours.Host, ours.Port, ours.Database, ours.Username)
+            || (theirs.Database == ours.Database && database.Model.FindAnnotation("WolverineEnabled") != null
+                && !messages.Runtime.Stores.HasAncillaryStoreFor(database.GetType())) ? store : null;
     }
 
     // Outside an outbox, Wolverine would store each message again as it sends it, fail, and discard it.
@@ -72,8 +97,20 @@ internal sealed partial class OutgoingEnvelopes(MessageContext messages)
         messages.EnlistInOutbox(outbox);
     }
 
-    private List<Envelope> Unstored() => [.. messages.Outstanding.Where(envelope =>
-        !stored.Contains(envelope) && messages.Runtime.Endpoints.GetOrBuildSendingAgent(envelope.Destination!).IsDurable)];
+    private static InvalidOperationException Unstorable(Envelope envelope, string remedy) => new(
+        $"The handler sends {envelope.MessageType} to {envelope.Destination}, which cannot be stored with the claim, " +
+        $"so a crash could lose it. {remedy}");
+
+    // Whoever waits for a reply has a timeout. A transport that cannot be durable promises no delivery.
+    private bool MustBeStored(Envelope envelope) =>
+        !envelope.IsResponse && envelope.Destination != messages.Envelope?.ReplyUri && !SafeEndpoints.IsInProcess(envelope.Destination)
+        && !messages.Runtime.Options.ExternalTransportsAreStubbed
+        && messages.Runtime.Endpoints.GetOrBuildSendingAgent(envelope.Destination!).Endpoint.SupportsMode(EndpointMode.Durable);
+
+    private bool IsDurable(Envelope envelope) =>
+        messages.Storage is not NullMessageStore && messages.Runtime.Endpoints.GetOrBuildSendingAgent(envelope.Destination!).IsDurable;
+
+    private List<Envelope> Unstored() => [.. messages.Outstanding.Where(envelope => !stored.Contains(envelope) && IsDurable(envelope))];
 
     private async Task StoreAsync(IEnvelopeTransaction outbox)
     {
@@ -83,22 +120,6 @@ internal sealed partial class OutgoingEnvelopes(MessageContext messages)
             stored.Add(envelope);
         }
     }
-
-    // A context that maps Wolverine's tables may reach the same database by another way, such as a pooler.
-    private bool HoldsTheStore(DbContext database)
-    {
-        if (WolverineInternals.DataSourceOf(messages.Storage) is not { ConnectionString: var store })
-            return false;
-        var (theirs, ours) = (new NpgsqlConnectionStringBuilder(store),
-            new NpgsqlConnectionStringBuilder(database.Database.GetDbConnection().ConnectionString));
-        return (theirs.Host, theirs.Port, theirs.Database, theirs.Username) == (ours.Host, ours.Port, ours.Database, ours.Username)
-            || (theirs.Database == ours.Database && database.Model.FindAnnotation("WolverineEnabled") != null
-                && !messages.Runtime.Stores.HasAncillaryStoreFor(database.GetType()));
-    }
-
-    [LoggerMessage(LogLevel.Warning, "Wolverine stores outgoing messages after their claim commits, so a crash can lose them. " +
-        "Give its message store and {Context} the same connection string")]
-    private static partial void LogElsewhere(ILogger log, string context);
 
     [LoggerMessage(LogLevel.Warning,
         "The handler of {MessageType} commits outside its claim's transaction, so a crash can repeat its work. Let it work on {Context}")]

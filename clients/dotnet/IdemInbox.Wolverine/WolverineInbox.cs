@@ -10,7 +10,7 @@ public static class WolverineInbox
 {
     /// <summary>
     /// Runs every handler inside <see cref="IdemInboxMiddleware{TContext}"/>, and moves a message to the error
-    /// queue on <see cref="InvalidDataException"/>. Call it before adding retry policies.
+    /// queue on <see cref="InvalidDataException"/>. Call it before adding policies for retries or endpoints.
     /// </summary>
     /// <typeparam name="TContext">The DbContext that the handlers work on.</typeparam>
     public static WolverineOptions UseIdemInbox<TContext>(this WolverineOptions options) where TContext : DbContext
@@ -18,6 +18,7 @@ public static class WolverineInbox
         options.Policies.AddMiddleware(typeof(IdemInboxMiddleware<TContext>));
         options.Policies.Add(new SagaCommitOrder(typeof(IdemInboxMiddleware<TContext>)));
         options.Policies.Add(new FinalFailures());
+        options.Policies.Add(new SafeEndpoints());
         options.Policies.Add(new ContextsFromScope(options.Services));
         options.CodeGeneration.AlwaysUseServiceLocationFor<TContext>();
         options.Services.AddIdemInbox().TryAddScoped<HandlerServices>();

@@ -5,7 +5,7 @@ using Wolverine.Persistence.Durability;
 namespace IdemInbox;
 
 // Public members of Wolverine's database packages. Those are optional, so the members are found by name.
-// If a later version lacks one, the answer is null. OutgoingEnvelopes then warns of what a crash can do,
+// If a later version lacks one, the answer is null. A try that sends then fails,
 // and a foreign key to a saga's table is checked like any other.
 internal static class WolverineInternals
 {

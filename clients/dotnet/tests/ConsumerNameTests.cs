@@ -72,9 +72,6 @@ public abstract class ConsumerNameTests(Edition edition) : VerdictsBase(edition)
     readonly Dictionary<int, Guid> ids = Enumerable.Range(1, 2).ToDictionary(number => number, _ => Guid.NewGuid());
     readonly MassTransitTests.Deliveries deliveries = new("ordered");
 
-    string[] Warnings => [.. Logged.Where(line => line.Level == LogLevel.Warning && line.Text.Contains("IdemInboxOptions.ConsumerNames"))
-        .Select(line => line.Text)];
-
     IEnumerable<string> Errors => Logged.Where(line => line.Level >= LogLevel.Error).Select(line => $"{line.Text} {line.Error}");
 
     public ILogger CreateLogger(string categoryName) => this;
@@ -87,12 +84,15 @@ public abstract class ConsumerNameTests(Edition edition) : VerdictsBase(edition)
     public async Task After_the_steps_of_the_guide_both_handlers_run_and_no_old_message_is_repeated(string bus, string derivedName)
     {
         await Ask($"""CREATE ROLE "{Name}"; SELECT idem_grant('{Name}', 'application'), idem_register('{derivedName}')""");
-        await RunAsync(bus, _ => { }, 1);
+        var refusal = $"{await Record.ExceptionAsync(() => RunAsync(bus, _ => { }))}";
+        Assert.Contains("IdemInboxOptions.ConsumerNames", refusal);
+        Assert.Equal(derivedName == "/", refusal.Contains("the name \"/\" keeps its records"));
+
+        // The records of a service whose listeners were one consumer.
+        Logged.Clear();
+        await RunAsync(bus, options => Array.ForEach(Queues, queue => options.ConsumerNames[AddressOf(bus, queue)] = derivedName), 1);
         var first = await Orders();
         Assert.Matches("^-?1$", first);
-        Assert.Single(Warnings, text => Queues.All(queue => text.Contains($"{AddressOf(bus, queue)}")));
-        // The first listener's warning of its own, since the second could have been in another process.
-        Assert.Equal(derivedName == "/" ? 2 : 1, Warnings.Length);
 
         // Each test has consumers of its own.
         var steps = GuideTests.Example("rename").Replace("inbox.idem", $"{Edition.Quoted}.idem").Replace("'/'", $"'{derivedName}'")
@@ -106,25 +106,24 @@ public abstract class ConsumerNameTests(Edition edition) : VerdictsBase(edition)
                 options.ConsumerNames[AddressOf(bus, queue)] = $"{Name}.{queue}";
         }, 1, 2, 2);
         Assert.Equal($"-2 {first} 2", await Orders());
-        Assert.Empty(Warnings);
     }
 
     [Theory]
-    [InlineData("ordered", null, 1, 1)]
-    [InlineData("both", "both", 1, 0)]
-    [InlineData("billing", null, 2, 0)]
-    public async Task Listeners_share_a_consumer_in_silence_only_if_both_are_given_its_name(
-        string billing, string? shipping, int handlers, int warnings)
+    [InlineData("ordered", null, 0)]
+    [InlineData("both", "both", 1)]
+    [InlineData("billing", null, 2)]
+    public async Task Listeners_share_a_consumer_only_if_both_are_given_its_name(
+        string billing, string? shipping, int handlers)
     {
         await Ask($"SELECT idem_register('{Name}.{billing}'), idem_register('{Name}.ordered')");
-        await RunAsync("MassTransit", options =>
+        var refusal = await Record.ExceptionAsync(() => RunAsync("MassTransit", options =>
         {
             options.ConsumerPrefix = Name + ".";
             options.ConsumerNames[AddressOf("MassTransit", "billing")] = billing;
             if (shipping != null)
                 options.ConsumerNames[AddressOf("MassTransit", "shipping")] = shipping;
-        }, 1, 1);
-        Assert.Equal((handlers, warnings), ((await Orders()).Count(digit => digit == '1'), Warnings.Length));
+        }, 1, 1));
+        Assert.Equal((handlers, handlers == 0), ((await Orders()).Count(digit => digit == '1'), $"{refusal}".Contains("would be one consumer")));
     }
 
     static void Reserve(BookstoreContext database, string test, int order) =>

@@ -102,6 +102,16 @@ public abstract class MassTransitOutboxTests(Edition edition) : MassTransitTests
     }
 
     [Fact]
+    public async Task The_sweeper_starts_by_itself()
+    {
+        More = services => services.AddIdemInbox(options => options.SweepInterval = TimeSpan.FromMilliseconds(50));
+        await FailToReplyAsync();
+        await AgeAsync();
+        await Wait.UntilAsync(async () => await Unsent() is 0L);
+        Assert.Equal("reply", await HeardAsync());
+    }
+
+    [Fact]
     public async Task An_invalid_message_is_parked_and_its_cause_acknowledged()
     {
         await StartAsync((context, _, _) => context.RespondAsync(new Reply()));

@@ -108,7 +108,7 @@ public abstract class MassTransitTests(Edition edition) : EditionTests(edition),
     {
         handler = work;
         var collection = Server.AddTo(new ServiceCollection()).AddSingleton(this)
-            .AddIdemInbox(options => options.ConsumerPrefix = Name + ".")
+            .AddIdemInbox(options => (options.ConsumerPrefix, options.SweepInterval) = (Name + ".", TimeSpan.FromDays(1)))
             .AddMassTransit(bus =>
             {
                 bus.AddConsumer<Worker>();

@@ -178,7 +178,8 @@ public abstract class WolverineSagaShapeTests(WolverineSagaShapeTests.Service se
             await base.InitializeAsync();
             slimSource = new NpgsqlSlimDataSourceBuilder(Name).Build();
             var builder = Microsoft.Extensions.Hosting.Host.CreateEmptyApplicationBuilder(null);
-            builder.Services.AddSingleton(this).AddIdemInbox(options => options.Schema = Schema);
+            builder.Services.AddSingleton(this)
+                .AddIdemInbox(options => (options.Schema, options.ConsumerNames[new("postgresql://sagas")]) = (Schema, "/"));
             builder.UseWolverine(Configure);
             Host = builder.Build();
             await Host.StartAsync();

@@ -139,7 +139,8 @@ public abstract class WolverineSagaTests(Edition edition, WolverineSagaTests.Ser
         {
             await edition.AskAsync($"SELECT {Edition.Quoted}.idem_register('/')");
             var builder = Host.CreateEmptyApplicationBuilder(null);
-            builder.Services.AddSingleton(this).AddIdemInbox(options => options.Schema = Edition.Schema)
+            builder.Services.AddSingleton(this)
+                .AddIdemInbox(options => (options.Schema, options.ConsumerNames[new("postgresql://bills")]) = (Edition.Schema, "/"))
                 .AddDbContext<Shop>(shop => shop.UseNpgsql(edition.Name).AddInterceptors(Intercepts ? [new Interceptor()] : []));
             builder.UseWolverine(options =>
             {

@@ -138,20 +138,19 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
                 .RetryWithCooldown(TimeSpan.Zero, TimeSpan.Zero);
             options.UseIdemInbox<Shop>();
             options.Services.AddDbContext<Ledger>(ledger => ledger.UseNpgsql(Server.Name), optionsLifetime: ServiceLifetime.Singleton);
+            if (setup != "no store")
+                options.PersistMessagesWithPostgresql(setup == "store elsewhere" ? Database.Name : Server.Name, "wolverine");
+            if (setup == "sent inline")
+                confirmations.SendInline();
             if (setup == "pool")
                 options.Services.AddDbContextPool<Shop>(Connect);
-            else if (setup == "store only")
-            {
-                confirmations.UseDurableOutbox();
-                options.PersistMessagesWithPostgresql(Server.Name, "wolverine");
-                options.Services.AddDbContext<Shop>(Connect);
-            }
             else if (setup == "plain")
                 options.Services.AddDbContext<Shop>(Connect, optionsLifetime: ServiceLifetime.Singleton);
+            else if (setup != "outbox")
+                options.Services.AddDbContext<Shop>(Connect);
             else
             {
                 confirmations.UseDurableOutbox();
-                options.PersistMessagesWithPostgresql(Server.Name, "wolverine");
                 options.Services.AddDbContextWithWolverineIntegration<Shop>(Connect);
                 options.UseEntityFrameworkCoreTransactions(TransactionMiddlewareMode.Lightweight);
                 options.Policies.AutoApplyTransactions();
@@ -296,6 +295,36 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
         Assert.Equal("1 1", await PlayAsync(input, "rethrows", copies: 1));     // the first one is its note of the failure
         Assert.Equal("1", await PlayAsync(input, "goes on", copies: 1));
         await Wait.UntilAsync(async () => (await input.CountAsync()).Item3 == 1);
+        await host.StopAsync();
+    }
+
+    [Theory]
+    [InlineData("no store")]
+    [InlineData("store elsewhere")]
+    [InlineData("sent inline")]
+    public async Task A_try_whose_messages_cannot_be_stored_fails_before_its_commit(string setup)
+    {
+        await using var input = await TestQueue.CreateAsync();
+        await using var output = await TestQueue.CreateAsync();
+        using var host = await StartAsync(input, output, setup);
+        Assert.Equal("1", await PlayAsync(input, "sends nothing"));
+        Assert.Equal("", await PlayAsync(input, "invoke", copies: 1));
+        await Wait.UntilAsync(async () => (await input.CountAsync()).Item3 == 1);
+        await host.StopAsync();
+        Assert.Equal(0u, (await output.CountAsync()).Item1);
+    }
+
+    [Fact]
+    public async Task A_senders_id_of_any_form_counts_and_a_message_without_one_is_set_aside()
+    {
+        await using var input = await TestQueue.CreateAsync();
+        await using var output = await TestQueue.CreateAsync();
+        using var host = await StartAsync(input, output, "no store");
+        foreach (var id in new[] { "order-1", null, "order-1", "order-2" })
+            await input.PublishAsync(id, $$"""{"Consumer": "{{Name}}", "Plan": ""}""");
+        await input.PublishAsync("end", $$"""{"Consumer": "{{Name}} end", "Plan": ""}""");
+        await Wait.UntilAsync(async () => await Server.OrdersAsync(Name + " end") != "" && (await input.CountAsync()).Item3 == 1);
+        Assert.Equal("1 1", await Orders());
         await host.StopAsync();
     }
 

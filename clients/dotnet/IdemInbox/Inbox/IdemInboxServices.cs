@@ -22,8 +22,8 @@ public sealed class IdemInboxOptions
     /// <summary>
     /// The consumer names of MassTransit's endpoints and Wolverine's listeners, by their whole addresses without a query.
     /// <see cref="ConsumerPrefix"/> precedes these names too. Any other listener is named after the last segment of its
-    /// address, which is "/" for sqs://billing. Before you rename a listener, copy its records to the new name with
-    /// idem_import(), or it processes their messages again if they are redelivered.
+    /// address, and is refused if it has none, as with sqs://billing, or if another has that name. Before you rename a
+    /// listener, copy its records to the new name with idem_import(), or it processes redelivered messages again.
     /// </summary>
     public IDictionary<Uri, string> ConsumerNames { get; } = new Dictionary<Uri, string>();
 

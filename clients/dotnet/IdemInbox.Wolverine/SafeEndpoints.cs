@@ -1,0 +1,48 @@
+using Microsoft.Extensions.DependencyInjection;
+using Microsoft.Extensions.Options;
+using Wolverine.Configuration;
+using Wolverine.Persistence.Durability;
+using Wolverine.Runtime;
+
+namespace IdemInbox;
+
+// Replaces the transports' defaults that lose or repeat messages, and refuses the listeners that still would.
+// Wolverine applies an endpoint's own configuration after all policies, so what the application has chosen stays.
+internal sealed class SafeEndpoints : IEndpointPolicy
+{
+    public static bool IsInProcess(Uri? address) => address?.Scheme is null or "local" or "stub";
+
+    public void Apply(Endpoint endpoint, IWolverineRuntime runtime)
+    {
+        if (endpoint.Role == EndpointRole.System || IsInProcess(endpoint.Uri) || runtime.Options.ExternalTransportsAreStubbed)
+            return;
+        var hasStore = runtime.Storage is not NullMessageStore;
+        // A buffered listener acknowledges first, and only a durable endpoint's messages can be stored with a claim.
+        var isBuffered = endpoint is { IsListener: true, Mode: EndpointMode.BufferedInMemory };
+        if (hasStore && (isBuffered || endpoint.Subscriptions.Count > 0) && endpoint.SupportsMode(EndpointMode.Durable))
+            endpoint.Mode = EndpointMode.Durable;
+        else if (isBuffered && endpoint.SupportsMode(EndpointMode.Inline))
+            endpoint.Mode = EndpointMode.Inline;
+        var lacksStore = isBuffered && endpoint.Mode == EndpointMode.BufferedInMemory && endpoint.SupportsMode(EndpointMode.Durable);
+        if (lacksStore)
+            endpoint.Mode = EndpointMode.Durable;   // to see whether the application chooses another mode
+        SenderIds.KeepIn(endpoint);
+        _ = new AfterConfiguration(endpoint, () => Check(endpoint, runtime, lacksStore));
+    }
+
+    private static void Check(Endpoint endpoint, IWolverineRuntime runtime, bool lacksStore)
+    {
+        if (!endpoint.IsListener)
+            return;
+        BusConsumers.Of(runtime.Services.GetRequiredService<IOptions<IdemInboxOptions>>().Value).Admit(endpoint.Uri);
+        if (lacksStore && endpoint.Mode == EndpointMode.Durable)
+            throw new InvalidOperationException(
+                $"The listener {endpoint.Uri} acknowledges a message before it is handled, so a crash loses messages that IdemInbox " +
+                "never sees. Give Wolverine a message store, or accept that by calling BufferedInMemory() on the listener.");
+    }
+
+    private sealed class AfterConfiguration : DelayedEndpointConfiguration<Endpoint>
+    {
+        public AfterConfiguration(Endpoint endpoint, Action check) : base(endpoint) => add(_ => check());
+    }
+}

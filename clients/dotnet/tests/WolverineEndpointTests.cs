@@ -1,0 +1,45 @@
+// The modes that UseIdemInbox() gives Wolverine's listeners.
+using Bookstore;
+using IdemInbox;
+using Microsoft.Extensions.DependencyInjection;
+using Microsoft.Extensions.Hosting;
+using Wolverine;
+using Wolverine.Configuration;
+using Wolverine.Postgresql;
+using Wolverine.Runtime;
+using Wolverine.Transports.Tcp;
+
+namespace Packages;
+
+public class WolverineEndpointTests(PortableEdition edition) : EditionTests(edition)
+{
+    // TCP is buffered by default, and has no inline mode. The endpoint is compiled without a start, which would listen on all addresses.
+    [Theory]
+    [InlineData(true, false, EndpointMode.Durable)]
+    [InlineData(true, true, EndpointMode.BufferedInMemory)]
+    [InlineData(false, true, EndpointMode.BufferedInMemory)]
+    [InlineData(false, false, null)]
+    public void A_listener_is_buffered_only_by_choice(bool hasStore, bool isChosen, EndpointMode? mode)
+    {
+        var (builder, address) = (Host.CreateEmptyApplicationBuilder(null), new Uri("tcp://localhost:2000"));
+        Server.AddTo(builder.Services, retries: false).AddIdemInbox(options => options.ConsumerNames[address] = Name);
+        builder.UseWolverine(options =>
+        {
+            options.Discovery.DisableConventionalDiscovery();
+            if (hasStore)
+                options.PersistMessagesWithPostgresql(Server.Name, "wolverine");
+            var listener = options.ListenAtPort(address.Port);
+            if (isChosen)
+                listener.BufferedInMemory();
+            options.UseIdemInbox<BookstoreContext>();
+        });
+        using var host = builder.Build();
+        var runtime = host.Services.GetRequiredService<IWolverineRuntime>();
+        var endpoint = runtime.Options.Transports.AllEndpoints().Single(each => each.Uri == address);
+        var error = Record.Exception(() => endpoint.Compile(runtime));
+        if (mode == null)
+            Assert.Contains("Give Wolverine a message store", error?.Message);
+        else
+            Assert.Equal((null, mode), (error, endpoint.Mode));
+    }
+}
