@@ -4,6 +4,7 @@ using System.Runtime.CompilerServices;
 using Microsoft.EntityFrameworkCore;
 using Npgsql;
 using Wolverine;
+using Wolverine.Persistence.Sagas;
 using Wolverine.Runtime;
 
 namespace IdemInbox;
@@ -26,11 +27,10 @@ public static class IdemInboxMiddleware<TContext> where TContext : DbContext
     /// <summary>Saves the changes and commits, unless Wolverine's EF Core middleware is about to.</summary>
     public static Task AfterAsync(TContext database, CancellationToken cancellation) => ScopeOf(database).FinishAsync(cancellation);
 
-    /// <summary>
-    /// Saves the changes and checks the deferred constraints. Generated code calls it just before Wolverine commits its own saga storage.
-    /// </summary>
+    /// <summary>For generated code: opens Wolverine's own saga storage in the claim's transaction.</summary>
     [EditorBrowsable(EditorBrowsableState.Never)]
-    public static Task PrepareAsync(TContext database, CancellationToken cancellation) => ScopeOf(database).PrepareAsync(cancellation);
+    public static Task<ISagaStorage<TId, TSaga>> OpenSagasAsync<TId, TSaga>(TContext database) where TSaga : Saga =>
+        ScopeOf(database).OpenSagasAsync<TId, TSaga>();
 
     /// <summary>Completes what <see cref="AfterAsync"/> left to Wolverine's EF Core middleware.</summary>
     public static Task AfterCommitAsync(TContext database, CancellationToken cancellation) =>

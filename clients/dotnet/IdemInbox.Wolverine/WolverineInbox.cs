@@ -16,7 +16,7 @@ public static class WolverineInbox
     public static WolverineOptions UseIdemInbox<TContext>(this WolverineOptions options) where TContext : DbContext
     {
         options.Policies.AddMiddleware(typeof(IdemInboxMiddleware<TContext>));
-        options.Policies.Add(new SagaCommitOrder(typeof(IdemInboxMiddleware<TContext>)));
+        options.Policies.Add(new SagasInClaim(typeof(IdemInboxMiddleware<TContext>), typeof(TContext)));
         options.Policies.Add(new FinalFailures());
         options.Policies.Add(new SafeEndpoints());
         options.Policies.Add(new ContextsFromScope(options.Services));

@@ -1,15 +1,18 @@
 using System.Data.Common;
 using Npgsql;
+using Wolverine;
 using Wolverine.Persistence.Durability;
+using Wolverine.Persistence.Sagas;
 
 namespace IdemInbox;
 
 // Public members of Wolverine's database packages. Those are optional, so the members are found by name.
-// If a later version lacks one, the answer is null. A try that sends then fails,
-// and a foreign key to a saga's table is checked like any other.
+// If a later version lacks one, the answer is null. A try that sends or has a saga then fails.
 internal static class WolverineInternals
 {
     private static readonly Type? Outbox = Type.GetType("Wolverine.RDBMS.DatabaseEnvelopeTransaction, Wolverine.RDBMS");
+
+    private static readonly Type? Sagas = Type.GetType("Wolverine.RDBMS.Sagas.DatabaseSagaStorage`2, Wolverine.RDBMS");
 
     private static readonly Type? Database =
         Type.GetType("Wolverine.RDBMS.MessageDatabase`1, Wolverine.RDBMS")?.MakeGenericType(typeof(NpgsqlConnection));
@@ -24,15 +27,13 @@ internal static class WolverineInternals
     public static IEnvelopeTransaction? OutboxIn(DbTransaction transaction, IMessageStore store) =>
         Outbox == null ? null : Activator.CreateInstance(Outbox, store, transaction) as IEnvelopeTransaction;
 
-    // The stores of all tenants have the same tables.
-    public static (string Schema, string Name)? SagaTableIn(IMessageStore store, Type saga, Type id)
+    public static ISagaStorage<TId, TSaga>? SagasIn<TId, TSaga>(DbTransaction transaction, IMessageStore store) where TSaga : Saga
     {
-        var main = store is MultiTenantedMessageStore tenants ? tenants.Main : store;
-        if (Database?.IsInstanceOfType(main) != true)
+        if (Sagas == null || Database?.IsInstanceOfType(store) != true)
             return null;
-        var storage = Database.GetMethod("SagaSchemaFor", 2, [])?.MakeGenericMethod(saga, id).Invoke(main, null);
-        var table = Property(Property(storage, "Table"), "Identifier");
-        return (Property(table, "Schema"), Property(table, "Name")) is (string schema, string name) ? (schema, name) : null;
+        var table = Database.GetMethod("SagaSchemaFor", 2, [])?.MakeGenericMethod(typeof(TSaga), typeof(TId)).Invoke(store, null);
+        return table == null ? null : Activator.CreateInstance(
+            Sagas.MakeGenericType(typeof(TId), typeof(TSaga)), transaction.Connection, transaction, table) as ISagaStorage<TId, TSaga>;
     }
 
     private static object? Property(object? owner, string name) => owner?.GetType().GetProperty(name)?.GetValue(owner);

@@ -1,5 +1,5 @@
-// Every shape of a Wolverine saga: how it gets its step, where it is kept, whose transaction it is, and whether the guards are on.
-// Wolverine generates different code for each of the first three, so a change for one shape can break another.
+// Every shape of a Wolverine saga: how it gets its step, where it is kept, and whose transaction it is.
+// Wolverine generates different code for each, so a change for one shape can break another.
 using System.Collections.Concurrent;
 using IdemInbox;
 using Microsoft.EntityFrameworkCore;
@@ -28,21 +28,8 @@ public class WolverineSagaShapesWithoutEfTransactions(SagasWithoutEfTransactions
     [Fact]
     public async Task A_saga_that_no_method_returns_may_have_a_key_to_it()
     {
-        await PrepareAsync(guards: true, (_, line) => line.Tab = Id);
+        await PrepareAsync((_, line) => line.Tab = Id);
         await DeliverAsync(new StartOrContinueTab(Id));
-        Assert.Equal(OneStep, await EffectsAsync());
-    }
-
-    // Wolverine's schema and the inbox's both have deferrable constraints.
-    [Fact]
-    public async Task A_key_to_a_saga_needs_no_privilege_on_other_schemas()
-    {
-        await PrepareAsync(guards: false, (shop, line) =>
-        {
-            shop.Database.ExecuteSqlRaw("GRANT INSERT ON line TO pg_monitor; SET LOCAL ROLE pg_monitor");
-            line.Tab = Id;
-        });
-        await DeliverAsync(new StartTab(Id));
         Assert.Equal(OneStep, await EffectsAsync());
     }
 }
@@ -158,7 +145,6 @@ public abstract class WolverineSagaShapeTests(WolverineSagaShapeTests.Service se
     }
 
     // A database and a host for each kind of transaction, because it takes seconds to compile the handlers.
-    // The portable edition's guards can be switched while the host runs.
     public abstract class Service(TransactionMiddlewareMode? mode) : Edition(InboxEdition.Portable), IAsyncLifetime
     {
         // The context's data source, which cannot read or write arrays.
@@ -238,18 +224,15 @@ public abstract class WolverineSagaShapeTests(WolverineSagaShapeTests.Service se
 
     protected const string OneStep = "steps: 1, lines: 1, errors: none, events: 1";
 
-    public static MatrixTheoryData<Shape, Storage, bool, Trouble> Table =>
-        new(Enum.GetValues<Shape>(), Enum.GetValues<Storage>(), [false, true], Enum.GetValues<Trouble>());
+    public static MatrixTheoryData<Shape, Storage, Trouble> Table =>
+        new(Enum.GetValues<Shape>(), Enum.GetValues<Storage>(), Enum.GetValues<Trouble>());
 
     protected Guid Id { get; } = Guid.NewGuid();
 
-    protected async Task PrepareAsync(bool guards, Action<Shop, Line> work, bool sagaCommitFails = false)
+    protected async Task PrepareAsync(Action<Shop, Line> work, bool sagaCommitFails = false)
     {
         service.Work = work;
-        await service.AskAsync($"""
-            UPDATE {Edition.Quoted}.idem_setting SET auto_register = {!guards}, require_finish = {guards};
-            ALTER SEQUENCE commits RESTART {(sagaCommitFails ? 1 : 2)}
-            """);
+        await service.AskAsync($"ALTER SEQUENCE commits RESTART {(sagaCommitFails ? 1 : 2)}");
     }
 
     // Returns when the message and its events have had their last try.
@@ -274,21 +257,6 @@ public abstract class WolverineSagaShapeTests(WolverineSagaShapeTests.Service se
         _ => new ContinueTab(Id),
     };
 
-    // What the README says of the rows in which two commits cannot give one step. No release has done better.
-    string? LimitOf(Shape shape, Storage storage, Trouble trouble)
-    {
-        if (storage == Storage.Context || shape == Shape.Continued)
-            return null;
-        var contextCommitsFirst = shape == Shape.Returned && service.HasEfTransactions;
-        return (contextCommitsFirst, trouble) switch
-        {
-            (true, Trouble.SagaCommitFails) => "steps: 0, lines: 1, errors: none",
-            (true, >= Trouble.KeyToSaga) => "steps: 0, lines: 0, errors: 23503",
-            (false, Trouble.KeyToSagaFails) => "steps: 1, lines: 0, errors: 23505",
-            _ => null,
-        };
-    }
-
     void Cause(Trouble trouble, Storage storage, Line line, bool isFirstTry)
     {
         if (isFirstTry && trouble == Trouble.HandlerFails)
@@ -305,21 +273,16 @@ public abstract class WolverineSagaShapeTests(WolverineSagaShapeTests.Service se
     }
 
     [Theory, MemberData(nameof(Table))]
-    public async Task A_message_takes_one_step(Shape shape, Storage storage, bool guards, Trouble trouble)
+    public async Task A_message_takes_one_step(Shape shape, Storage storage, Trouble trouble)
     {
         if (shape == Shape.Continued)
             await service.AskAsync("ALTER SEQUENCE commits RESTART 2; " + (storage == Storage.Context
                 ? $"INSERT INTO trip VALUES ('{Id}', 0)"
                 : $"INSERT INTO wolverine.tabs (id, body) VALUES ('{Id}', json_build_object('Id', '{Id}', 'Steps', 0))"));
         var tries = 0;
-        await PrepareAsync(guards, (_, line) => Cause(trouble, storage, line, ++tries == 1), trouble == Trouble.SagaCommitFails);
+        await PrepareAsync((_, line) => Cause(trouble, storage, line, ++tries == 1), trouble == Trouble.SagaCommitFails);
 
         await DeliverAsync(CommandFor(shape, storage));
-        if (LimitOf(shape, storage, trouble) is { } limit)
-        {
-            Assert.StartsWith(limit, await EffectsAsync());
-            return;
-        }
         Assert.Equal(OneStep, await EffectsAsync());
 
         await DeliverAsync(CommandFor(shape, storage));     // a copy
@@ -328,12 +291,10 @@ public abstract class WolverineSagaShapeTests(WolverineSagaShapeTests.Service se
     }
 
     // The context's outbox would add to the change tracker during the loop.
-    [Theory]
-    [InlineData(false)]
-    [InlineData(true)]
-    public async Task A_handler_that_returns_a_saga_may_publish_while_it_reads_the_context(bool guards)
+    [Fact]
+    public async Task A_handler_that_returns_a_saga_may_publish_while_it_reads_the_context()
     {
-        await PrepareAsync(guards, (_, _) => { });
+        await PrepareAsync((_, _) => { });
         await DeliverAsync(new PublishAndReturnTab(Id));
         Assert.Equal(OneStep, await EffectsAsync());
     }
@@ -341,7 +302,7 @@ public abstract class WolverineSagaShapeTests(WolverineSagaShapeTests.Service se
     [Fact]
     public async Task The_messages_of_a_handler_that_returns_a_saga_are_stored_with_that_saga()
     {
-        await PrepareAsync(guards: false, (_, _) => { });
+        await PrepareAsync((_, _) => { });
         await DeliverAsync(new ReturnTab(Id));
         Assert.Equal(OneStep, await EffectsAsync());
         Assert.Equal(true, await service.AskAsync($"SELECT xmin IN (SELECT xact FROM sender) FROM wolverine.tabs WHERE id = '{Id}'"));

@@ -1,4 +1,4 @@
-// A saga in Wolverine's own storage, which commits before the context does. The guards are on.
+// A saga in Wolverine's own storage, which commits with the claim.
 using System.Collections.Concurrent;
 using System.Data.Common;
 using IdemInbox;
@@ -184,8 +184,7 @@ public abstract class WolverineSagaTests(Edition edition, WolverineSagaTests.Ser
     // The title has a deferred foreign key.
     [Theory]
     [InlineData("step")]
-    [InlineData("outer middleware")]
-    [InlineData("AfterCommit")]
+    [InlineData("After")]
     public async Task A_try_that_violates_a_deferred_constraint_takes_no_step(string writer)
     {
         var tries = 0;
@@ -219,7 +218,7 @@ public abstract class WolverineSagaTests(Edition edition, WolverineSagaTests.Ser
         var tries = 0;
         await TakeTwoStepsAsync(isInvoked ? new Relay(Name) : new Add(Name), (place, shop) =>
         {
-            if (place == "outer middleware")
+            if (place == "After")
                 shop.Reserve(++tries % 2 == 1 ? "cannot be\0saved" : "Dune");
         }, intercepts);
         Assert.Equal(4, tries);
@@ -228,8 +227,6 @@ public abstract class WolverineSagaTests(Edition edition, WolverineSagaTests.Ser
     [Theory]
     [InlineData("After")]
     [InlineData("inner middleware")]
-    [InlineData("outer middleware")]
-    [InlineData("AfterCommit")]
     [InlineData("interceptor")]
     public Task A_later_write_may_satisfy_a_deferred_constraint(string writer) => TakeTwoStepsAsync(new Add(Name), (place, shop) =>
     {
@@ -240,7 +237,6 @@ public abstract class WolverineSagaTests(Edition edition, WolverineSagaTests.Ser
             shop.Database.ExecuteSql($"INSERT INTO book VALUES ({title})");
     }, intercepts: writer == "interceptor");
 
-    // The context is saved once more after the check.
     [Fact]
     public Task A_hook_of_every_save_may_rely_on_a_deferred_constraint() => TakeTwoStepsAsync(new Add(Name), (place, shop) =>
     {
