@@ -104,7 +104,6 @@ internal sealed partial class OutgoingEnvelopes(MessageContext messages)
     // Whoever waits for a reply has a timeout. A transport that cannot be durable promises no delivery.
     private bool MustBeStored(Envelope envelope) =>
         !envelope.IsResponse && envelope.Destination != messages.Envelope?.ReplyUri && !SafeEndpoints.IsInProcess(envelope.Destination)
-        && !messages.Runtime.Options.ExternalTransportsAreStubbed
         && messages.Runtime.Endpoints.GetOrBuildSendingAgent(envelope.Destination!).Endpoint.SupportsMode(EndpointMode.Durable);
 
     private bool IsDurable(Envelope envelope) =>

@@ -14,7 +14,7 @@ internal sealed class SafeEndpoints : IEndpointPolicy
 
     public void Apply(Endpoint endpoint, IWolverineRuntime runtime)
     {
-        if (endpoint.Role == EndpointRole.System || IsInProcess(endpoint.Uri) || runtime.Options.ExternalTransportsAreStubbed)
+        if (endpoint.Role == EndpointRole.System || IsInProcess(endpoint.Uri))
             return;
         var hasStore = runtime.Storage is not NullMessageStore;
         // A buffered listener acknowledges first, and only a durable endpoint's messages can be stored with a claim.

@@ -50,7 +50,12 @@ public abstract class ClientTests(Edition edition) : EditionTests(edition)
         Assert.Equal(Outcome.Duplicate, await Client.ProcessAsync(claim, Nothing));
         Assert.Equal(Outcome.Mismatch, await Deliver(claim with { Content = "3 copies" }));
         var held = new Claim(2, Name, MaxWait: TimeSpan.Zero);
-        Assert.Equal(Outcome.Claimed, await Client.ProcessAsync(held, async _ => Assert.Equal(Outcome.Busy, await Deliver(held))));
+        await using (var holder = await Server.Source.OpenConnectionAsync())
+        await using (await holder.BeginTransactionAsync())
+        {
+            Assert.Equal(Outcome.Claimed, await holder.ClaimAsync(held with { Schema = Edition.Schema }));
+            Assert.Equal(Outcome.Busy, await Deliver(held));
+        }
         await Assert.ThrowsAsync<IOException>(() => Client.ActAsync(new(3, Name), () => throw new IOException(), null, TimeSpan.Zero));
         Assert.Equal(Outcome.NeedsReconciliation, await Deliver(new(3, Name)));
         Assert.Equal(Outcome.Claimed, await Client.ActAsync(new(3, Name), () => throw new IOException(), async () => true));

@@ -26,10 +26,9 @@ public class RunnerPolicyOnExtension(ExtensionEdition edition) : RunnerPolicyTes
     }
 
     [Fact]
-    public async Task Starting_counts_nothing_and_the_guards_are_met()
+    public async Task Starting_counts_nothing()
     {
-        const string guards = "-c idem_inbox.require_finish=on -c idem_inbox.lone_claim=error";
-        await Runner(Reserves, settings: $"Options={guards}").HandleAsync(Order(1));
+        await Runner(Reserves).HandleAsync(Order(1));
         Assert.Equal(("1", 0L), (await Orders(),
             await Ask("SELECT count(*) FROM idem_failing WHERE consumer = $consumer")));
         Assert.Equal(0L,

@@ -60,6 +60,8 @@ public sealed class TestQueue : IAsyncDisposable
             new BasicProperties { MessageId = id, UserId = Broker.UserName, Headers = headers },
             System.Text.Encoding.UTF8.GetBytes(body));
 
+    public Task TakeDeadAsync() => Wait.UntilAsync(async () => await channel.BasicGetAsync(Name + ".dead", autoAck: true) != null);
+
     // How many messages wait: to be delivered, to be delivered later, and dead.
     public async Task<(uint, uint, uint)> CountAsync() =>
         (await channel.MessageCountAsync(Name), await channel.MessageCountAsync(Name + ".retry"),

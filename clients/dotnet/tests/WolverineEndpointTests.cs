@@ -40,6 +40,6 @@ public class WolverineEndpointTests(PortableEdition edition) : EditionTests(edit
         if (mode == null)
             Assert.Contains("Give Wolverine a message store", error?.Message);
         else
-            Assert.Equal((null, mode), (error, endpoint.Mode));
+            Assert.Equal((null, mode.Value), (error, endpoint.Mode));
     }
 }

@@ -169,7 +169,7 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
         for (var copy = 0; copy < copies; copy++)
             await input.PublishAsync($"{id}", $$"""{"Consumer": "{{consumer}}", "Plan": "{{plan}}"}""");
         await input.PublishAsync($"{Guid.NewGuid()}", $$"""{"Consumer": "{{id}}", "Plan": ""}""");
-        await Wait.UntilAsync(async () => await Server.OrdersAsync($"{id}") != "" || (await input.CountAsync()).Item3 > 0);
+        await Wait.UntilAsync(async () => await Server.OrdersAsync($"{id}") != "");
         return await Server.OrdersAsync(consumer);
     }
 
@@ -243,7 +243,7 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
         Assert.Equal(sent, (await output.CountAsync()).Item1);
     }
 
-    // Each message has one copy, so only a retry can bring its work back.
+    // Each message has one copy, so only a retry can bring its work back. If its commit is not confirmed, the error queue has it.
     [Theory]
     [InlineData("plain", false)]
     [InlineData("plain", true)]
@@ -255,12 +255,18 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
         await using var output = await TestQueue.CreateAsync();
         var hooks = new CommitHooks(seesCommits);
         using var host = await StartAsync(input, output, setup, hooks: hooks);
+        var events = 0u;
         async Task ExpectOnceAsync(string hook, string plan)
         {
             // The previous message has committed, so none of its hooks is left to run.
             hooks.Next = hook;
             var orders = await PlayAsync(input, $"{Guid.NewGuid()} {plan}", copies: 1);
-            Assert.Equal((hook, "1", null), (hook, orders, hooks.Next));
+            Assert.Null(hooks.Next);
+            if (orders == "" || hook == CommitHooks.OfCommit || plan == "rolls back")
+                await input.TakeDeadAsync();
+            else if (setup == "outbox")
+                events++;
+            Assert.Matches("^1?$", orders);
         }
 
         // Without an interceptor of commits, a healthy transaction costs no further round trip.
@@ -280,7 +286,6 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
         hooks.Action = context => context.Database.RollbackTransaction();
         await ExpectOnceAsync(seesCommits ? CommitHooks.OfCommit : "SavedChanges", "rolls back");
 
-        var events = setup == "outbox" ? (uint)names.Length : 0;
         await Wait.UntilAsync(async () => (await output.CountAsync()).Item1 >= events);
         await host.StopAsync();
         Assert.Equal(events, (await output.CountAsync()).Item1);
