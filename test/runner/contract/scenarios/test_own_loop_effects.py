@@ -5,7 +5,7 @@ from harness import Mailer, StepFailed, eventually, expect, names_option, requir
 from harness.callbacks import Callback
 from harness.world import World
 
-RUNNERS = ["python", "asyncio", "node"]
+RUNNERS = ["python", "asyncio", "node", "dotnet"]
 NOT_DONE = "has neither performed its side effect nor found it done"
 
 
