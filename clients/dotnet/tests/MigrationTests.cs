@@ -46,8 +46,8 @@ public class MigrationReplicaTests
         await Task.WhenAll(Run(install), Run(install), Run(install));
         Assert.Equal(false, await Run("SELECT inbox.idem_seen('a', 'c')"));
 
-        await Run("CREATE OR REPLACE FUNCTION inbox.idem_version() RETURNS text RETURN '1.99.0'");
+        await Run("CREATE OR REPLACE FUNCTION inbox.idem_version() RETURNS text RETURN '99.0.0'");
         await Run(install);
-        Assert.Equal("1.99.0", await Run("SELECT inbox.idem_version()"));
+        Assert.Equal("99.0.0", await Run("SELECT inbox.idem_version()"));
     }
 }
