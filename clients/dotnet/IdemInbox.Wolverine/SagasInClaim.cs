@@ -22,7 +22,8 @@ internal sealed class SagasInClaim(Type middleware, Type context) : IHandlerPoli
                 if (!rules.TryFindPersistenceFrameProvider(container, saga, out var provider) || provider is not LightweightSagaPersistenceFrameProvider)
                     continue;
                 Type[] types = [provider.DetermineSagaIdType(saga, container), saga];
-                chain.Middleware.RemoveAll(typeof(EnrollAndFetchSagaStorageFrame<,>).MakeGenericType(types).IsInstanceOfType);
+                var storage = typeof(ISagaStorage<,>).MakeGenericType(types);
+                chain.Middleware.RemoveAll(frame => frame is EnrollAndFetchSagaStorageFrame open && open.Variable.VariableType == storage);
                 // At the end of the list, it is inside the middleware. Wolverine adds no frame of its own if it finds one.
                 chain.Middleware.Add((Frame)Activator.CreateInstance(typeof(OpenStorage<,>).MakeGenericType(types), middleware, context)!);
             }
@@ -50,8 +51,9 @@ internal sealed class SagasInClaim(Type middleware, Type context) : IHandlerPoli
     }
 }
 
-// Leaves the commit and the connection to the claim.
-internal sealed class UncommittedSagas<TId, TSaga>(ISagaStorage<TId, TSaga> storage) : ISagaStorage<TId, TSaga> where TSaga : Saga
+// Commits the claim's whole transaction in place of its own, and leaves the connection open.
+internal sealed class ClaimedSagas<TId, TSaga>(ISagaStorage<TId, TSaga> storage, Func<CancellationToken, Task> commit)
+    : ISagaStorage<TId, TSaga> where TSaga : Saga
 {
     public Task<TSaga?> LoadAsync(TId id, CancellationToken cancellationToken) => storage.LoadAsync(id, cancellationToken);
 
@@ -61,7 +63,7 @@ internal sealed class UncommittedSagas<TId, TSaga>(ISagaStorage<TId, TSaga> stor
 
     public Task DeleteAsync(TSaga saga, CancellationToken cancellationToken) => storage.DeleteAsync(saga, cancellationToken);
 
-    public Task SaveChangesAsync(CancellationToken cancellationToken) => Task.CompletedTask;
+    public Task SaveChangesAsync(CancellationToken cancellationToken) => commit(cancellationToken);
 
     public ValueTask DisposeAsync() => default;
 }

@@ -184,7 +184,8 @@ public abstract class WolverineSagaTests(Edition edition, WolverineSagaTests.Ser
     // The title has a deferred foreign key.
     [Theory]
     [InlineData("step")]
-    [InlineData("After")]
+    [InlineData("outer middleware")]
+    [InlineData("AfterCommit")]
     public async Task A_try_that_violates_a_deferred_constraint_takes_no_step(string writer)
     {
         var tries = 0;
@@ -218,7 +219,7 @@ public abstract class WolverineSagaTests(Edition edition, WolverineSagaTests.Ser
         var tries = 0;
         await TakeTwoStepsAsync(isInvoked ? new Relay(Name) : new Add(Name), (place, shop) =>
         {
-            if (place == "After")
+            if (place == "outer middleware")
                 shop.Reserve(++tries % 2 == 1 ? "cannot be\0saved" : "Dune");
         }, intercepts);
         Assert.Equal(4, tries);
@@ -227,6 +228,8 @@ public abstract class WolverineSagaTests(Edition edition, WolverineSagaTests.Ser
     [Theory]
     [InlineData("After")]
     [InlineData("inner middleware")]
+    [InlineData("outer middleware")]
+    [InlineData("AfterCommit")]
     [InlineData("interceptor")]
     public Task A_later_write_may_satisfy_a_deferred_constraint(string writer) => TakeTwoStepsAsync(new Add(Name), (place, shop) =>
     {
