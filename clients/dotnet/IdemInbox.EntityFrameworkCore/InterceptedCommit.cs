@@ -33,7 +33,8 @@ internal static class InterceptedCommit
             var checksFirst = NpgsqlInternals.CanCommit((NpgsqlConnection)connection.DbConnection);
             if (checksFirst && await StatusAsync(connection, xid, cancellation) is "aborted")
                 throw CommitCheck.Unconfirmed();
-            if (!decision.IsSuppressed)
+            // If an interceptor has ended the transaction, the status tells how.
+            if (!decision.IsSuppressed && inner.IsOn(connection.DbConnection) && ClaimTransaction.IsOpen(inner))
                 await inner.CommitAsync(cancellation);
             if ((!checksFirst || (decision.IsSuppressed && !allowsDryRun))
                 && await StatusAsync(connection, xid, cancellation) is not "committed")

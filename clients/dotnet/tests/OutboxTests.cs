@@ -1,4 +1,4 @@
-// The MassTransit filter with EnableRetryOnFailure() and the in-memory outbox.
+// MassTransit's inbox with EnableRetryOnFailure() and the in-memory outbox.
 using System.Data.Common;
 using IdemInbox;
 using MassTransit;
@@ -14,6 +14,8 @@ public class OutboxTests(Database test)
     public record Placed;
 
     public record Accepted;
+
+    public record End;
 
     // Raises one transient error at the given point.
     public class Failure(string point, Func<Task> afterRollback) : DbTransactionInterceptor
@@ -87,7 +89,7 @@ public class OutboxTests(Database test)
         var id = Guid.NewGuid();
         var failure = new Failure(point, () => anotherCopyWins
             ? test.Source.ProcessAsync(new(id, "outbox"), _ => Task.CompletedTask) : Task.CompletedTask);
-        var consumed = new Acknowledgement();
+        var (consumed, ended, heard) = (new Acknowledgement(), new Acknowledgement(), 0);
         await using var services = new ServiceCollection()
             .AddSingleton(failure)
             .AddScoped<DbContext>(_ => Database.Context(failure))
@@ -99,6 +101,9 @@ public class OutboxTests(Database test)
                     endpoint.UseInMemoryOutbox(context);
                     endpoint.UseIdemInbox<DbContext>(context);
                     endpoint.ConfigureConsumers(context);
+                    endpoint.ConcurrentMessageLimit = 1;
+                    endpoint.Handler<Accepted>(async _ => heard++);
+                    endpoint.Handler<End>(async _ => ended.SetResult());
                 }));
             }).BuildServiceProvider();
         var harness = services.GetRequiredService<ITestHarness>();
@@ -107,6 +112,8 @@ public class OutboxTests(Database test)
         await harness.Bus.Publish(new Placed(), message => message.MessageId = id);
         await consumed.Task.WaitAsync(TimeSpan.FromMinutes(1));
         Assert.True(failure.Raised);
-        Assert.Equal(published, harness.Published.Select<Accepted>(new CancellationToken(true)).Count());
+        await harness.Bus.Publish(new End());
+        await ended.Task.WaitAsync(TimeSpan.FromMinutes(1));
+        Assert.Equal(published, heard);
     }
 }

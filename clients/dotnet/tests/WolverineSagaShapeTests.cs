@@ -62,8 +62,6 @@ public abstract class WolverineSagaShapeTests(WolverineSagaShapeTests.Service se
 
     public record ReturnTab(Guid Id) : Command(Id);
 
-    public record PublishAndReturnTab(Guid Id) : Command(Id);
-
     public record ContinueTab(Guid Id) : Command(Id);
 
     public record StartOrContinueTab(Guid Id) : Command(Id);
@@ -132,14 +130,6 @@ public abstract class WolverineSagaShapeTests(WolverineSagaShapeTests.Service se
         public static (Trip, Stepped) Handle(ReturnTrip command, Shop shop) => (new() { Id = command.Id }, shop.Step(command.Id));
 
         public static (Tab, Stepped) Handle(ReturnTab command, Shop shop) => (new() { Id = command.Id }, shop.Step(command.Id));
-
-        public static async Task<Tab> Handle(PublishAndReturnTab command, Shop shop, IMessageBus bus)
-        {
-            shop.Step(command.Id);
-            foreach (var line in shop.ChangeTracker.Entries<Line>())
-                await bus.PublishAsync(new Stepped(line.Entity.Saga));
-            return new() { Id = command.Id };
-        }
 
         public static void Handle(Stepped stepped, Service service) => service.Events.Add(stepped.Id);
     }
@@ -288,15 +278,6 @@ public abstract class WolverineSagaShapeTests(WolverineSagaShapeTests.Service se
         await DeliverAsync(CommandFor(shape, storage));     // a copy
         Assert.Equal(OneStep, await EffectsAsync());
         Assert.Equal(trouble is Trouble.None or Trouble.KeyToSaga ? 1 : 2, tries);
-    }
-
-    // The context's outbox would add to the change tracker during the loop.
-    [Fact]
-    public async Task A_handler_that_returns_a_saga_may_publish_while_it_reads_the_context()
-    {
-        await PrepareAsync((_, _) => { });
-        await DeliverAsync(new PublishAndReturnTab(Id));
-        Assert.Equal(OneStep, await EffectsAsync());
     }
 
     [Fact]

@@ -262,9 +262,10 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
             hooks.Next = hook;
             var orders = await PlayAsync(input, $"{Guid.NewGuid()} {plan}", copies: 1);
             Assert.Null(hooks.Next);
-            if (orders == "" || hook == CommitHooks.OfCommit || plan == "rolls back")
+            // Wolverine's own commit fails with an ordinary error after a hook's rollback.
+            if (orders == "" || (plan == "rolls back" ? setup != "outbox" : hook == CommitHooks.OfCommit))
                 await input.TakeDeadAsync();
-            else if (setup == "outbox")
+            else if (setup == "outbox" && plan == "event")
                 events++;
             Assert.Matches("^1?$", orders);
         }
