@@ -2,7 +2,7 @@
 from harness import Mailer, eventually, expect, require, scenario, wait_until
 from harness.world import World
 
-RUNNERS = ["python", "asyncio", "node"]
+RUNNERS = ["python", "asyncio", "node", "dotnet"]
 CONTENT = {"body": "", "headers": {}, "redelivered": False}
 OUTBOX = ("idem_send, idem_sent, idem_unsent_ready, idem_unsent_lease, idem_unsent_renew,"
           " idem_unsent_release, idem_unsent_report, idem_unsent_fail, idem_unsent_age")
