@@ -1,4 +1,4 @@
-"""The mailer of side-effects.md loses its connections, and an operator follows that page."""
+"""The examples' mailer loses its connections, and an operator follows side-effects.md."""
 import json
 import re
 import shutil
@@ -35,8 +35,8 @@ with Runner("", "confirmations", confirm, effects={"email": effect}) as runner:
 """
 
 
-def example(name):
-    return subprocess.run([TOP / "test/support/example", "docs/packages/side-effects.md", name],
+def example(name, page="docs/packages/side-effects.md"):
+    return subprocess.run([TOP / "test/support/example", page, name],
                           cwd=TOP, capture_output=True, text=True, check=True).stdout
 
 
@@ -66,7 +66,8 @@ def provider(incident):
         server.log, server.is_down = [], True
         threading.Thread(target=server.serve_forever, daemon=True).start()
         with subprocess.Popen(
-            [SANDBOX / "debian/bin/python", "-c", RUNNER, str(len(ORDERS)), example("mailer")],
+            [SANDBOX / "debian/bin/python", "-c", RUNNER, str(len(ORDERS)),
+             example("mailer", "examples/python/README.md")],
             stdin=subprocess.PIPE, stderr=subprocess.DEVNULL,
             env={"PGHOST": str(SANDBOX), "PGDATABASE": DATABASE, "PGUSER": "app", "AMQP_URL": "",
                  "SMTP_HOST": f"127.0.0.1:{server.server_address[1]}"},

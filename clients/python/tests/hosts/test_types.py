@@ -99,6 +99,7 @@ def checked(tmp_path_factory, require):
     """Runs mypy once. Returns the programs, and each one's errors by line."""
     require("fastapi", "mypy")
     pages = [TOP / "README.md", TOP / "clients/python/README.md"]
+    pages += [TOP / "examples/python/README.md", TOP / "examples/tenants.md"]
     pages += sorted(TOP.glob("docs/**/*.md"))
     handlers = [each for page in pages for each in annotated(page)]
     programs = {
@@ -106,7 +107,7 @@ def checked(tmp_path_factory, require):
             each.replace("def _(", f"def handler_{n}(") for n, each in enumerate(handlers)),
         "mistakes": MISTAKES,
         "sessions": SESSIONS,
-        "site_on_fastapi": example("docs/packages/python.md", "fastapi").replace(
+        "site_on_fastapi": example("examples/python/README.md", "fastapi").replace(
             "from shop.mail import send_mail", "async def send_mail(mail: object) -> None: ...")}
     folder = tmp_path_factory.mktemp("types")
     for name, text in programs.items():
