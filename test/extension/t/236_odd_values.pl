@@ -190,7 +190,7 @@ my @exceptions = pairs(
 	'set_schedule give_up_after' => { null => stores(give_up_after => 'null') },
 	'unregister unfinished' => { null => '55000' },
 	'(register owner|grant role|setup role)' => { any_text('42704') },
-	'setup consumers' => { empty => only_answers(''), two_dimensions => $plain },
+	'setup consumers' => { empty => only_answers('NULL'), two_dimensions => $plain },
 	'setup role' => { null => { like => 'current_user' } },
 	'setup guards' => { null => { warnings => '01000' } },
 	'set_min_retention retention' => { null => { answer => '|20 days', warnings => '01000' } },
