@@ -1,12 +1,12 @@
 """An own loop judges a handler that ends its transaction as the runner does."""
 from contextlib import suppress
 
-from harness import Callback, Raise, StepFailed, expect, scenario
-from harness.callbacks import encode
+from harness import Raise, StepFailed, expect, scenario
+from harness.callbacks import Callback, encode
 from harness.runner import Runner
 from harness.world import World
 
-RUNNERS = ["dotnet"]
+RUNNERS = ["dotnet", "python", "asyncio", "sqlalchemy", "django"]
 
 WRITE = "INSERT INTO effect (message_id) VALUES ('{}')"
 

@@ -142,7 +142,7 @@ def message_of(request):
     if (key := request.get("message_key")) is not None:
         options["key"] = b64decode(key["base64"]) if isinstance(key, dict) else key
     return Message(request["id"], body_of(request), headers=request["headers"],
-                   redelivered=request["redelivered"], **options)
+                   redelivered=request.get("redelivered", False), **options)
 
 
 def value_of(step):
