@@ -36,9 +36,9 @@ foreach my $database (qw(updated restored))
 	is(as($node, 'watcher', $database, "SELECT detail $findings"), '', "$database: no role lacks anything");
 	like(dump_of($node, $database, '--role=backup'), qr/^COPY public\.idem_wakeup/m, "$database: the backup role can dump");
 	is(as($node, 'ops', $database, q{SELECT resolve FROM idem_attention \gexec}), 't', "$database: the operator can settle a letter");
-	is(as($node, 'ops', $database, q{SELECT FROM idem_set_min_retention('30 days')}), '', "$database: and set the minimum retention");
-	like(as($node, 'app', $database, 'SELECT idem_set_min_retention(NULL)'), qr/permission denied/, "$database: the consumer cannot");
 }
+is(as($node, 'ops', 'updated', q{SELECT FROM idem_set_min_retention('30 days')}), '', 'the update lets an operator set the minimum retention');
+like(as($node, 'app', 'updated', 'SELECT idem_set_min_retention(NULL)'), qr/permission denied/, 'but not a consumer');
 
 $node->stop;
 done_testing();

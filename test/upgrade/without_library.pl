@@ -7,7 +7,7 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../support", $FindBin::RealBin;
-use IdemRelease qw(switch_to_this_build);
+use IdemRelease qw(release_before switch_to_this_build);
 use IdemTwoReaders qw(create_inbox fill_at_random block_formats copy_without_library move moved_contents);
 use IdemTest;
 use PostgreSQL::Test::Utils;
@@ -18,7 +18,8 @@ my $node = IdemTest::new_node('main', extension => 0,
 # Version 1.2 packed even the text of SQL_ASCII.
 my @databases = qw(utf8 latin1 sql_ascii);
 my $records = q{
-	SELECT consumer, message_id, state, received_at, completed_at, attempt, lease_until, fingerprint, result FROM idem_inbox};
+	SELECT consumer, message_id, state, received_at, completed_at, attempt, lease_until, fingerprint, result FROM idem_inbox;
+	SELECT consumer, message_id, error, payload, since FROM idem_dead_letters WHERE consumer IS NOT NULL};
 my %released;
 
 foreach my $database (@databases)
@@ -41,9 +42,12 @@ foreach my $database (@databases)
 		my ($succeeded, $messages) = move($node, @$way);
 
 		ok($succeeded, "$database: the move $way->[1] works") or diag $messages;
+		IdemTest::same_lines($node->safe_psql($way->[0], $records), $released{$database}, 'with the records and letters that the release showed');
 	}
-	IdemTest::same_lines((map { moved_contents($node, $_) } $lost, $database), "$database: both give the same inbox");
-	IdemTest::same_lines($node->safe_psql($lost, $records), $released{$database}, "$database: it has the records that the release showed");
+
+	# Before 1.3, letters were stored in another form, which only the update converts at once.
+	IdemTest::same_lines((map { moved_contents($node, $_) } $lost, $database), "$database: both give the same inbox")
+	  unless release_before('1.3');
 }
 
 $node->stop;
