@@ -9,7 +9,8 @@ internal sealed class BusConsumers(IdemInboxOptions options)
 {
     private const string Remedy = "Give each listener a name in IdemInboxOptions.ConsumerNames.";
 
-    private const string Renaming = "Any new name has no records, so first copy the old ones, as 'Consumer names' in docs/packages/dotnet.md describes.";
+    private const string Renaming =
+        "Any new name has no records, so first copy the old ones, as 'Consumer names' in docs/packages/dotnet.md describes.";
 
     private static readonly IdemInboxOptions Defaults = new();
     private static readonly ConditionalWeakTable<IdemInboxOptions, BusConsumers> Applications = [];
@@ -36,7 +37,8 @@ internal sealed class BusConsumers(IdemInboxOptions options)
         var first = firstListeners.GetOrAdd(consumer, listener);
         if (first != listener && !(IsNamed(first) && IsNamed(listener)))
             throw new InvalidOperationException(
-                $"The listeners {first} and {listener} would be one consumer, '{consumer}', and skip each other's messages. {Remedy} {Renaming}");
+                $"The listeners {first} and {listener} would be one consumer, '{consumer}', and skip each other's messages. " +
+                $"{Remedy} {Renaming}");
         return consumer;
     }
 

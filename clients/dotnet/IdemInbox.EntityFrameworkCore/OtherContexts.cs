@@ -29,7 +29,8 @@ internal sealed class OtherContexts(DbContext own, IServiceProvider scope)
             others[context] = happened == ContextEvent.Saving && context.Changes().Any();
         else
             others.TryAdd(context, false);
-        if (happened == ContextEvent.WillWrite && context.Type == own.GetType() && !((DbContext)context.Instance).WorksOn(own.Database.GetDbConnection()))
+        if (happened == ContextEvent.WillWrite && context.Type == own.GetType()
+            && !((DbContext)context.Instance).WorksOn(own.Database.GetDbConnection()))
             throw refusal = new InvalidOperationException(
                 $"The handler writes through a second instance of {context.Type.Name}, which a retry would repeat. {Remedy} {Option}");
     }

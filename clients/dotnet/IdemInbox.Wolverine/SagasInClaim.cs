@@ -16,10 +16,12 @@ internal sealed class SagasInClaim(Type middleware, Type context) : IHandlerPoli
 {
     public void Apply(IReadOnlyList<HandlerChain> chains, GenerationRules rules, IServiceContainer container)
     {
-        foreach (var chain in chains.Where(chain => chain.PostCommitPostprocessors.OfType<MethodCall>().Any(call => call.HandlerType == middleware)))
+        foreach (var chain in chains.Where(chain =>
+            chain.PostCommitPostprocessors.OfType<MethodCall>().Any(call => call.HandlerType == middleware)))
             foreach (var saga in SagasOf(chain))
             {
-                if (!rules.TryFindPersistenceFrameProvider(container, saga, out var provider) || provider is not LightweightSagaPersistenceFrameProvider)
+                if (!rules.TryFindPersistenceFrameProvider(container, saga, out var provider)
+                    || provider is not LightweightSagaPersistenceFrameProvider)
                     continue;
                 Type[] types = [provider.DetermineSagaIdType(saga, container), saga];
                 var storage = typeof(ISagaStorage<,>).MakeGenericType(types);
@@ -43,7 +45,8 @@ internal sealed class SagasInClaim(Type middleware, Type context) : IHandlerPoli
         public override void GenerateCode(GeneratedMethod method, ISourceWriter writer)
         {
             var open = $"{middleware.FullNameInCode()}.{nameof(IdemInboxMiddleware<>.OpenSagasAsync)}";
-            writer.Write($"await using var {Variable.Usage} = await {open}<{typeof(TId).FullNameInCode()}, {typeof(TSaga).FullNameInCode()}>({database.Usage});");
+            var types = $"{typeof(TId).FullNameInCode()}, {typeof(TSaga).FullNameInCode()}";
+            writer.Write($"await using var {Variable.Usage} = await {open}<{types}>({database.Usage});");
             writer.Write($"var {SimpleVariable.Usage} = {Variable.Usage};");
             Next?.GenerateCode(method, writer);
             writer.Write($"await {Variable.Usage}.{nameof(ISagaStorage<>.SaveChangesAsync)}({cancellation.Usage});");

@@ -55,7 +55,7 @@ static class Wait
 {
     public static async Task UntilAsync(Func<Task<bool>> state)
     {
-        using var patience = new CancellationTokenSource(TimeSpan.FromSeconds(int.Parse(Environment.GetEnvironmentVariable("TIMEOUT") ?? "180", System.Globalization.CultureInfo.InvariantCulture)));
+        using var patience = new CancellationTokenSource(TimeSpan.FromMinutes(3));
         while (!await state())
             await Task.Delay(20, patience.Token);
     }

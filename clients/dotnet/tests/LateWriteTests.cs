@@ -13,9 +13,9 @@ public class LateWriteTests(PortableEdition edition) : RunnerBase(edition)
 {
     public record Work(int Order);
 
-    public class Worker(BookstoreContext context, Func<BookstoreContext, int, Task> handle) : IConsumer<Work>
+    public class Worker(BookstoreContext database, Func<BookstoreContext, int, Task> handle) : IConsumer<Work>
     {
-        public Task Consume(ConsumeContext<Work> consumed) => handle(context, consumed.Message.Order);
+        public Task Consume(ConsumeContext<Work> context) => handle(database, context.Message.Order);
     }
 
     Func<Task>? lateWrite;

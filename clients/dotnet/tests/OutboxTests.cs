@@ -15,7 +15,7 @@ public class OutboxTests(Database test)
 
     public record Accepted;
 
-    public record End;
+    public record Marker;
 
     // Raises one transient error at the given point.
     public class Failure(string point, Func<Task> afterRollback) : DbTransactionInterceptor
@@ -103,7 +103,7 @@ public class OutboxTests(Database test)
                     endpoint.ConfigureConsumers(context);
                     endpoint.ConcurrentMessageLimit = 1;
                     endpoint.Handler<Accepted>(async _ => heard++);
-                    endpoint.Handler<End>(async _ => ended.SetResult());
+                    endpoint.Handler<Marker>(async _ => ended.SetResult());
                 }));
             }).BuildServiceProvider();
         var harness = services.GetRequiredService<ITestHarness>();
@@ -112,7 +112,7 @@ public class OutboxTests(Database test)
         await harness.Bus.Publish(new Placed(), message => message.MessageId = id);
         await consumed.Task.WaitAsync(TimeSpan.FromMinutes(1));
         Assert.True(failure.Raised);
-        await harness.Bus.Publish(new End());
+        await harness.Bus.Publish(new Marker());
         await ended.Task.WaitAsync(TimeSpan.FromMinutes(1));
         Assert.Equal(published, heard);
     }

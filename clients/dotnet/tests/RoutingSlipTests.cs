@@ -11,7 +11,9 @@ using Microsoft.Extensions.DependencyInjection;
 
 namespace Packages;
 
-public class RoutingSlipTests(ExtensionEdition edition) : EditionTests(edition), IReceiveObserver
+public class RoutingSlipsOnExtension(ExtensionEdition edition) : RoutingSlipTests(edition);
+
+public abstract class RoutingSlipTests(Edition edition) : EditionTests(edition), IReceiveObserver
 {
     public record Item(int Order, string Plan);
 

@@ -180,8 +180,12 @@ InboxRunner CreateOnDataSource(InboxHandler handler) =>
 
 InboxConsumer OwnLoop(bool publishes)
 {
-    void Set(InboxConsumerOptions options) =>
-        (options.Schema, options.Publisher) = (Schema(), publishes ? (outgoing, _) => ObeyAsync("publish", Describe(outgoing), null) : null);
+    void Set(InboxConsumerOptions options)
+    {
+        options.Schema = Schema() ?? "In box";      // unlike a runner, it does not search other schemas
+        options.Publisher = publishes ? (outgoing, _) => ObeyAsync("publish", Describe(outgoing), null) : null;
+    }
+
     Task Handle(InboxWork work, DbContext? on) => ObeyAsync("try", Describe(work), new(work.Connection, work, on));
 
     var services = ServicesWithContext().AddSingleton(source);
