@@ -209,6 +209,22 @@ for (const [library, adapterOf] of Object.entries(ADAPTERS)) {
     assert.deepEqual([await world.effects(), await world.listed()], [[...'aaa'], {}]);
   });
 
+  testPool(`${library}: a message is parked if a wrapper hides the failure of its COMMIT`, async (world) => {
+    const adapter = adapterOf(newPool(world.database));
+    const hiding = {
+      ...adapter,
+      async transaction(work) {
+        let working;
+        await adapter.transaction((tx) => working = work(tx)).catch(nothing);
+        return working;
+      },
+    };
+    const handler = (tx) => adapter.query(tx, "INSERT INTO at_commit VALUES ($$SELECT fail('23514')$$)", []);
+    await world.runner(handler, { polling: false }, hiding).handle({ id: 'runner', body: '' });
+    await world.inbox({}, hiding).process({ id: 'inbox', body: '' }, handler);
+    assert.deepEqual(await world.listed(), { runner: 'parked', inbox: 'parked' });
+  });
+
   testPool(`${library}: only tryOnce() accepts an adapter that hides its rollback`, async (world) => {
     const adapter = adapterOf(newPool(world.database));
     const handler = (tx) => adapter.query(tx, WRITE, []);
