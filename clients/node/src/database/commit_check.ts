@@ -6,14 +6,13 @@
 // under which deferred triggers are meant to run.
 
 import { reasonOf } from '../messages/error_text.js';
-import { CommitNotConfirmed, NO_COMMIT, TransactionEnded, sqlstate } from '../messages/errors.js';
+import { CommitNotConfirmed, NO_COMMIT, TransactionEnded, causes, sqlstate } from '../messages/errors.js';
 import type { Database } from './database.js';
 import { directOf } from './pg_connection.js';
 import { XID, literal } from './statements.js';
 
 const UNDEFINED_OBJECT = '42704';
-/** A COMMIT that require_finish has refused, or a procedure's. */
-const REFUSED_COMMIT = '2D000';
+const INVALID_TERMINATION = '2D000';
 /** What idem_send() raises without a claim. */
 export const NO_CLAIM = '55000';
 
@@ -48,9 +47,15 @@ export function isFailedCheck(error: unknown): boolean {
   return sqlstate(error) === UNDEFINED_OBJECT && reasonOf(error).includes(NO_COMMIT);
 }
 
+/** A procedure's COMMIT has the same code, but only the guard's error names its setting. */
+function isRefusedCommit(error: unknown): boolean {
+  return sqlstate(error) === INVALID_TERMINATION &&
+    causes(error).some(({ detail }) => typeof detail === 'string' && detail.includes('require_finish'));
+}
+
 /** Whether a handler's error shows that it has ended its transaction and gone on. */
 export async function followsEnd<Tx>(error: unknown, db: Database<Tx>, tx: Tx, xid: unknown): Promise<boolean> {
-  if (sqlstate(error) !== NO_CLAIM) return sqlstate(error) === REFUSED_COMMIT;
+  if (sqlstate(error) !== NO_CLAIM) return isRefusedCommit(error);
   // That code has other causes too. Those leave the claim's transaction open, or failed.
   return db.query<Claimant>(tx, `SELECT ${XID}`).then(({ rows }) => rows[0]?.xid !== xid, () => false);
 }
