@@ -43,11 +43,12 @@ def test_a_handler_fails_until_its_act_is_done(world: World) -> None:
     runner.handle("a").wait()
     expect(world.letters(), {"a": "retrying"})
 
-    # The retry finds the first attempt unfinished.
+    # The retry finds the first attempt unfinished. Only its error shows that it has ended.
+    first_error = world.letters("error")["a"]
     world.operate("SELECT idem_replay('orders')")
     eventually(lambda: (len(runner.tries), world.letters("failures")["a"]), (2, 2))
-    eventually(lambda: NOT_DONE in world.letters("error")["a"], True)
-    expect(world.effects(), [])
+    eventually(lambda: world.letters("error")["a"] != first_error, True)
+    expect((NOT_DONE in world.letters("error")["a"], world.effects()), (True, []))
 
     world.sql("SELECT idem_complete('email', 'orders', attempt => 1)")
     world.age("2 hours")

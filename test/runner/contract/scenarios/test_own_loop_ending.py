@@ -6,7 +6,7 @@ from harness.callbacks import Callback, encode
 from harness.runner import Runner
 from harness.world import World
 
-RUNNERS = ["dotnet", "python", "asyncio", "sqlalchemy", "django"]
+RUNNERS = ["dotnet", "python", "asyncio", "sqlalchemy", "django", "node", "prisma"]
 
 WRITE = "INSERT INTO effect (message_id) VALUES ('{}')"
 
