@@ -7,9 +7,11 @@ const { nothing, program, throwing, until } = require('./world');
 
 const CLAIMED = { verdict: 'ack', outcome: 'claimed' };
 
-program('an inbox gives its publisher plain messages', async ({ adapter, name }) => {
+program('an inbox gives its publisher what the handler has sent', async ({ adapter, name }) => {
   const published = [];
-  const inbox = new Inbox(adapter, name, { publish: (message) => published.push(message) });
+  const inbox = new Inbox(adapter, name, {
+    publish: ({ id, destination, body, headers }) => published.push({ id, destination, body, headers }),
+  });
   const headers = { key: 'k', properties: { type: 't' }, note: '$idem_send', raw: Buffer.of(255) };
   const { value: id } = await inbox.process({ id: 'a' },
     (tx, message) => inbox.send(tx, message, 'out', 'x', headers));
