@@ -49,6 +49,12 @@ def test_it_is_one_statement_and_leaves_the_connections_options(make_engine, wor
     assert (isolation, "pg_xact_status" in last) == ("repeatable read", True)
 
 
+def test_an_engine_with_execution_options_works(make_engine, world):
+    engine = make_engine().execution_options(isolation_level="REPEATABLE READ")
+    result = inbox_on(engine, world).process(Message("a"), lambda tx, _: tx.execute(text(WRITE)))
+    assert (result.outcome, world.effects()) == ("claimed", ["a"])
+
+
 def test_a_second_connection_is_confirmed_before_the_claim_commits(make_engine, world):
     def handler(session, message):
         runs.append(message.id)
