@@ -3,7 +3,8 @@
 docs/packages/webhooks.md has its migration, and explains its options. The time limits suit a host
 that allows 30 seconds for a request. Install flask and waitress, and run:
 
-    WEBHOOK_SECRET=whsec_... CRON_SECRET=... PGHOST=... waitress-serve --threads=32 stripe_webhook:app
+    WEBHOOK_SECRET=whsec_... CRON_SECRET=... PGHOST=... \\
+        waitress-serve --threads=32 stripe_webhook:app
 
 Allow spare threads, because during an outage each request holds one for the length of time_limit.
 Have the host's cron request /cron with "Authorization: Bearer" and CRON_SECRET.
@@ -12,6 +13,7 @@ import hmac
 import json
 import os
 import time
+from typing import Any
 
 from flask import Flask, request
 from idem_inbox import Delivered, Message
@@ -22,7 +24,7 @@ SECRET = os.environ["WEBHOOK_SECRET"].encode()
 CRON = f"Bearer {os.environ['CRON_SECRET']}".encode()
 
 
-def record_payment(tx: Connection, message: Delivered) -> None:
+def record_payment(tx: Connection[Any], message: Delivered) -> None:
     event = json.loads(message.body)
     if event["type"] == "invoice.paid":
         tx.execute("INSERT INTO payment VALUES (%s) ON CONFLICT DO NOTHING",

@@ -76,8 +76,8 @@ class Shop:
         self.execute("postgres", "CREATE ROLE app LOGIN")
         self.execute(self.app, example(PRODUCTION, "timeouts"))
         self.execute(self.owner, 'GRANT SELECT, INSERT, UPDATE ON stock, "Reservation" TO app')
-        self.execute(self.installer,
-                     example(PRODUCTION, "grant-starter" if self.form == "starter" else "application"))
+        grant = "grant-starter" if self.form == "starter" else "application"
+        self.execute(self.installer, example(PRODUCTION, grant))
 
     def has_inbox(self):
         return self.database.value("SELECT to_regnamespace('inbox') IS NOT NULL")
