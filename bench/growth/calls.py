@@ -7,7 +7,7 @@ single byte, and with a body, the JSON is NULL.
 
 from dataclasses import dataclass, replace
 
-from inputs import BODIES, IDS, JSON, SHORT_JSON, TEXT, Input
+from inputs import BODIES, CONSUMERS, IDS, JSON, LONG_NUMBERS, SHORT_JSON, TEXT, Input
 
 EDITIONS = ("extension", "portable")
 
@@ -19,6 +19,7 @@ class Call:
     Its first value must not be NULL, false, 0 or `duplicate`, which shows that it has done its
     work.  If it returns nothing, the query `check` answers for it.  `stored` is committed
     beforehand, and `before` runs in the statement's transaction.  Only `statement` is counted.
+    A call that is `alone` gets an inbox that no other has filled.
     """
 
     name: str
@@ -28,6 +29,7 @@ class Call:
     before: str = ""
     check: str = ""
     editions: tuple[str, ...] = EDITIONS
+    alone: bool = False
 
     @property
     def function(self) -> str:
@@ -46,6 +48,7 @@ REPLAYED = f"{DEAD}; SELECT idem_replay(:c)"
 RECEIVE = "SELECT idem_receive('m', :c, :body, :json)"
 FAIL = "SELECT idem_fail('m', :c, 'failed', :body, :json, retry => false)"
 SEND = "SELECT idem_send('queue', :body, :json)"
+COMPLETED = f"{CLAIM}; SELECT idem_complete()"
 SENT = f"{CLAIM}; {SEND}; SELECT idem_complete()"
 FIRST_CONTENT = "SELECT idem_claim('m', :c, 'first'), idem_complete()"
 OTHER_CONTENT = "SELECT idem_claim('m', :c, 'other')"
@@ -63,7 +66,7 @@ ALL_LEASED = f"{ALL_KEYED}; {NOTE_LEASES}"
 OF_LEASED = "FROM leased WHERE sender = :c"
 
 CALLS = [
-    Call("idem_fingerprint", SHORT_JSON, "SELECT idem_fingerprint(:json)"),
+    Call("idem_fingerprint", (*SHORT_JSON, LONG_NUMBERS), "SELECT idem_fingerprint(:json)"),
     Call("idem_fingerprint, json", SHORT_JSON, "SELECT idem_fingerprint(:printed::json)"),
     Call("idem_fingerprint, bytea", BODIES, "SELECT idem_fingerprint(:body)"),
     Call("idem_fingerprint, text", (TEXT,), "SELECT idem_fingerprint(:text)"),
@@ -101,7 +104,7 @@ CALLS = [
     Call("idem_defer", MESSAGES, "SELECT idem_defer('m', :c, :body, :printed, reason => 'failed')"),
     Call("idem_take", MESSAGES, "SELECT * FROM idem_take(:c)", RECEIVE),
     # Dead letters and retries
-    Call("idem_dead", JSON, DEAD),
+    Call("idem_dead", (*JSON, LONG_NUMBERS), DEAD),
     Call(
         "idem_dead, mismatch",
         JSON,
@@ -138,12 +141,12 @@ CALLS = [
     Call("idem_attention", JSON, "SELECT * FROM idem_attention WHERE consumer = :c", DEAD),
     Call("idem_attention", BODIES, "SELECT * FROM idem_attention WHERE consumer = :c", FAIL),
     # Outgoing messages
-    Call("idem_send", MESSAGES, SEND, before=CLAIM),
+    Call("idem_send", MESSAGES, SEND, before=COMPLETED),
     Call(
         "idem_send_text",
         (*JSON, TEXT),
         "SELECT idem_send_text('queue', :text, :json)",
-        before=CLAIM,
+        before=COMPLETED,
     ),
     Call("idem_enqueue", MESSAGES, "SELECT idem_enqueue(:c, 'queue', :body, :json)"),
     Call("idem_enqueue_text", (*JSON, TEXT), "SELECT idem_enqueue_text(:c, 'queue', :text, :json)"),
@@ -158,7 +161,7 @@ CALLS = [
         SENT,
     ),
     # Calls that take lists
-    Call("idem_claim_many", LISTS, CLAIM_ALL),
+    Call("idem_claim_many", LISTS, ALL_DONE),
     Call(
         "idem_claim_many, processed",
         LISTS,
@@ -169,7 +172,7 @@ CALLS = [
         "idem_claim_positions",
         LISTS,
         "SELECT outcome FROM idem_claim_positions('s', "
-        "ARRAY(SELECT generate_series(1::bigint, :count)), :c)",
+        "ARRAY(SELECT generate_series(1::bigint, :count)), :c); SELECT idem_finish()",
     ),
     Call("idem_replay", LISTS, "SELECT idem_replay(:c, :ids)", ALL_DEAD),
     Call("idem_forget_many", LISTS, "CALL idem_forget_many(:c, message_ids => :ids)", ALL_DONE),
@@ -197,7 +200,7 @@ CALLS = [
     Call(
         "idem_claims",
         LISTS,
-        "SELECT * FROM idem_claims()",
+        "SELECT * FROM idem_claims(); SELECT idem_finish()",
         before=CLAIM_ALL,
         editions=("extension",),
     ),
@@ -225,4 +228,13 @@ CALLS = [
     ),
     Call("idem_unsent_lease", LISTS, LEASE_ALL, ALL_ENQUEUED),
     Call("idem_unsent_lease, with keys", LISTS, LEASE_ALL, ALL_KEYED),
+    # These statistics are what an ANALYZE leaves while the consumers are not yet committed.
+    Call(
+        "idem_causes",
+        (CONSUMERS,),
+        "SELECT messages, * FROM idem_causes",
+        before="SELECT idem_fail('m', id, 'failed', 'x') FROM unnest(:ids) id; "
+        "UPDATE pg_class SET relpages = 1, reltuples = 0 WHERE relname = 'idem_consumer'",
+        alone=True,
+    ),
 ]

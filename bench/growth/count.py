@@ -14,11 +14,12 @@ from inputs import NESTING, Input
 
 SCALE = int(os.environ.get("SCALE") or 1)
 
+# require_finish is on by default, but not in a baseline before 2.0.
 SETTINGS = """
 listen_addresses = ''
 shared_preload_libraries = 'idem_inbox'
 idem_inbox.worker = off
-idem_inbox.require_finish = off
+idem_inbox.require_finish = on
 idem_inbox.max_result = '16MB'
 shared_buffers = 256MB
 autovacuum = off
@@ -123,7 +124,8 @@ def _run(
     return result
 
 
-def _psql(directory: Path, script: str) -> list[str]:
+def psql(directory: Path, script: str) -> list[str]:
+    """Runs a script on the server in that directory, and returns the lines of its output."""
     return _run(
         "psql", "-XqAt", "-v", "ON_ERROR_STOP=1", "-h", directory, script=script
     ).stdout.splitlines()
@@ -147,7 +149,15 @@ def _install(build: Build, edition: str) -> str:
     if edition == "extension":
         return "CREATE EXTENSION idem_inbox"
     script = build.root / "src/portable/idem_inbox.sql"
-    return f"\\i '{script}'\nUPDATE idem_setting SET max_result = 16777216"
+    return f"\\i '{script}'\nUPDATE idem_setting SET max_result = 16777216, require_finish = true"
+
+
+@contextmanager
+def installed(build: Build, edition: str) -> Iterator[Path]:
+    """Runs a new server with an inbox, and yields the directory of its socket."""
+    with tempfile.TemporaryDirectory() as name, _server(build, Path(name)):
+        psql(Path(name), _install(build, edition))
+        yield Path(name)
 
 
 def _prepare(rows: list[Row]) -> Iterator[str]:
@@ -224,16 +234,38 @@ def _profile(build: Build, directory: Path, rows: list[Row]) -> dict[Row, tuple[
     return dict(zip(rows, zip(counts[::2], counts[1::2], strict=True), strict=True))
 
 
-def count(build: Build, edition: str, rows: list[Row]) -> Counts:
-    """Measures the rows on a server of its own, except those whose functions the build lacks."""
+def _count_together(build: Build, edition: str, rows: list[Row]) -> Counts:
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
         with _server(build, directory):
-            _psql(directory, _install(build, edition))
-            subjects = set(_psql(directory, SUBJECTS))
+            psql(directory, _install(build, edition))
+            subjects = set(psql(directory, SUBJECTS))
             known = set(
-                _psql(directory, "SELECT proname FROM pg_proc UNION SELECT relname FROM pg_class")
+                psql(directory, "SELECT proname FROM pg_proc UNION SELECT relname FROM pg_class")
             )
             rows = [row for row in rows if row.call.function in known]
-            _psql(directory, ";\n".join(_prepare(rows)))
+            psql(directory, ";\n".join(_prepare(rows)))
         return _profile(build, directory, rows), subjects
+
+
+def count(build: Build, edition: str, rows: list[Row]) -> Counts:
+    """Measures the rows on new servers, except those whose functions the build lacks."""
+    groups = [[row for row in rows if not row.call.alone]]
+    groups += [[row] for row in rows if row.call.alone]
+    counts: dict[Row, tuple[int, int]] = {}
+    subjects: set[str] = set()
+    for group in filter(None, groups):
+        found, subjects = _count_together(build, edition, group)
+        counts |= found
+    return counts, subjects
+
+
+def time_batches(build: Build, edition: str) -> tuple[float, float]:
+    """The seconds that batch.py prints."""
+    here = Path(__file__).parent
+    with installed(build, edition) as directory:
+        small, large = _run(
+            *("/usr/bin/python3", "-B", here / "batch.py", f"host={directory}"),
+            PYTHONPATH=str(here.parents[1] / "clients/python/src"),
+        ).stdout.split()
+    return float(small), float(large)

@@ -33,12 +33,11 @@ def _ids(count: int) -> list[uuid.UUID]:
 
 
 # Moving a list in memory takes so few instructions that doing so for each of its
-# elements, as jsonb_path_query() does, shows only with this many numbers.  Only the large
-# input exceeds 64 kB, where the check for long numbers begins, so the portable edition's calls
-# that store it grow by a factor of up to 19.4 although they are linear.
+# elements, as jsonb_path_query() does, shows only with this many numbers.
 NUMBERS = Input(
     "numbers", 2000, "jsonb", lambda n: _json({"readings": [10000 + i % 1000 for i in range(n)]})
 )
+LONG_NUMBERS = Input("long numbers", 100, "jsonb", lambda n: "[" + ",".join(["1e400"] * n) + "]")
 KEYS = Input("keys", 200, "jsonb", lambda n: _json({f"key-{i}": "value" for i in range(n)}))
 NESTING = Input("nesting", 90, "jsonb", lambda n: '{"price": 9.99, "next": ' * n + "null" + "}" * n)
 STRING = Input("string", 200, "jsonb", lambda n: _json({"text": _prose(n)}))
@@ -47,6 +46,7 @@ BINARY = Input(
     "binary body", 300, "bytea", lambda n: _hex(b"".join(each.bytes for each in _ids(n)))
 )
 IDS = Input("ids", 50, "text[]", lambda n: "{" + ",".join(map(str, _ids(n))) + "}")
+CONSUMERS = replace(IDS, name="consumers", parts=30)
 
 JSON = (NUMBERS, KEYS, NESTING, STRING)
 # A portable fingerprint costs so much per number that it would hide such a move anyway.

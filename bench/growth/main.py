@@ -6,12 +6,15 @@ import sys
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
+import refusals
 from calls import CALLS, EDITIONS
-from count import BenchmarkError, Build, Counts, Row, count
+from count import BenchmarkError, Build, Counts, Row, count, time_batches
 
 # Linear growth gives a factor of at most 10.
 MAX_GROWTH = 20
 MAX_SLOWDOWN = 2
+
+BATCHES = "Python's handle() without polling"
 
 
 def choose(edition: str, pattern: str) -> list[Row]:
@@ -59,33 +62,77 @@ def report(
     return faults
 
 
-def main() -> None:
-    """Measures the rows that ONLY selects."""
-    baseline = os.environ["BASELINE"]
-    only = os.environ.get("ONLY", "")
-    chosen = {edition: choose(edition, only) for edition in EDITIONS}
-    if not any(chosen.values()):
-        sys.exit(f"no row matches ONLY={only}")
-
-    print("## Growth with the input\n\nThe large input is ten times the ordinary one.")
-    print(f"The counts are millions of instructions, and the ratios are to `{baseline}`.\n")
+def report_instructions(build: Build, chosen: dict[str, list[Row]]) -> list[str]:
+    """Prints the table of the calls, and returns its faults."""
+    print("The large input is ten times the ordinary one.")
+    print("The counts are millions of instructions, and the ratios are to", end=" ")
+    print(f"`{os.environ['BASELINE']}`.\n")
     print("| Edition | Call | Input | Ordinary | Large | Growth | Ratio, ordinary | Ratio, large |")
     print("|---|---|---|--:|--:|--:|--:|--:|", flush=True)
-    builds = [Build(Path(os.environ[name])) for name in ("IDEM_SANDBOX", "BASELINE_BUILD")]
+    builds = [build, Build(Path(os.environ["BASELINE_BUILD"]))]
     with ThreadPoolExecutor(4) as pool:
         runs = {
-            edition: [pool.submit(count, build, edition, rows) for build in builds]
+            edition: [pool.submit(count, each, edition, rows) for each in builds]
             for edition, rows in chosen.items()
             if rows
         }
-        try:
-            faults = [
-                fault
-                for edition, run in runs.items()
-                for fault in report(edition, chosen[edition], *run)
-            ]
-        except BenchmarkError as error:
-            sys.exit(str(error))
+        return [
+            fault
+            for edition, run in runs.items()
+            for fault in report(edition, chosen[edition], *run)
+        ]
+
+
+def report_refusals(build: Build, chosen: dict[str, list[refusals.Refusal]]) -> list[str]:
+    """Prints the table of the refusals, and returns its faults."""
+    print("\n| Edition | Refused call | Input | Memory, MB | Processor time, s |")
+    print("|---|---|---|--:|--:|")
+    return [
+        fault
+        for edition, rows in chosen.items()
+        if rows
+        for fault in refusals.report(build, edition, rows)
+    ]
+
+
+def report_batches(build: Build) -> list[str]:
+    """Prints the row of Python's handle(), and returns its fault."""
+    small, large = time_batches(build, "extension")
+    growth = large / small
+    print("\n| Call | Ordinary, s of processor time | Large | Growth |\n|---|--:|--:|--:|")
+    print(f"| {BATCHES} | {small:.2f} | {large:.2f} | {growth:.1f} |")
+    fault = f"{BATCHES}: ten times the input costs {growth:.1f} times as much"
+    return [fault] if growth > MAX_GROWTH else []
+
+
+def main() -> None:
+    """Measures the rows that ONLY selects."""
+    only = os.environ.get("ONLY", "")
+    calls = {edition: choose(edition, only) for edition in EDITIONS}
+    refused = {
+        edition: [
+            each
+            for each in refusals.REFUSALS
+            if re.search(only, f"{edition} {each.name} {each.input}")
+        ]
+        for edition in EDITIONS
+    }
+    has_batches = re.search(only, BATCHES)
+    if not (any(calls.values()) or any(refused.values()) or has_batches):
+        sys.exit(f"no row matches ONLY={only}")
+
+    print("## Growth with the input\n")
+    build = Build(Path(os.environ["IDEM_SANDBOX"]))
+    faults = []
+    try:
+        if any(calls.values()):
+            faults += report_instructions(build, calls)
+        if any(refused.values()):
+            faults += report_refusals(build, refused)
+        if has_batches:
+            faults += report_batches(build)
+    except BenchmarkError as error:
+        sys.exit(str(error))
     if faults:
         sys.exit("\n".join(f"{fault} ... FAILED" for fault in faults))
 
