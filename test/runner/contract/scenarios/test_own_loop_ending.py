@@ -12,7 +12,8 @@ WRITE = "INSERT INTO effect (message_id) VALUES ('{}')"
 
 
 def process(runner: Runner, message_id: str) -> str:
-    return runner.call("process", id=message_id, body=encode(b"body"), headers={}).wait()
+    content = {"body": encode(b"body"), "headers": {}, "redelivered": False}
+    return runner.call("process", id=message_id, **content).wait()
 
 
 @scenario(quick=True, since="2.0", only=RUNNERS)
