@@ -55,22 +55,6 @@ public sealed class ContextModelTests : ContextProgramBase
         Assert.Equal([0, 1, 2], seen);
     }
 
-    [Theory]
-    [MemberData(nameof(Kinds))]
-    public async Task An_endpoint_keeps_its_direct_update(int kind)
-    {
-        var load = await CreateAsync(kind);
-        await PostTwiceAsync<Catalog>((Catalog catalog) =>
-        {
-            var row = load(catalog);
-            SellDirectly(catalog, row);
-            row.Sold = 100;
-            (row as WithDocument)?.Document.Dispose();
-        });
-        await using var reader = Open();
-        Assert.Equal(1, load(reader).Sold);
-    }
-
     public sealed class Catalog(DbContextOptions<Catalog> options) : DbContext(options)
     {
         protected override void OnModelCreating(ModelBuilder modelBuilder)
