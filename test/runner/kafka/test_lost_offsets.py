@@ -35,6 +35,7 @@ def test_setting_the_offset_gets_past_old_records(world: World) -> None:
     world.cluster.commit(0, 5)
     world.start()
     world.await_commits()
+    world.await_effects(1)  # the record may have been stored first
     expect(world.effects(), ["recent:0"], "the effects")
 
 
