@@ -57,7 +57,7 @@ is( $sessions{update}->query_safe(qq{
 		SELECT string_agg(DISTINCT relname, ' ') FROM pg_locks JOIN pg_class ON oid = relation
 		WHERE pid = pg_backend_pid() AND relname ~ 'idem_'
 		  AND mode NOT IN ('AccessShareLock', 'RowExclusiveLock', 'ShareUpdateExclusiveLock')}),
-	'idem_generation', 'the update runs beside open transactions');
+	'idem_causes idem_generation', 'the update runs beside open transactions');
 is( sql(q{
 		SELECT idem_defer('meanwhile', 'c', 'x'), idem_deliver('also', 'new consumer', 'x'), idem_done(),
 			   idem_claim('too', 'c'), idem_complete('too', 'c'),
