@@ -13,6 +13,8 @@ from count import BenchmarkError, Build, Counts, Row, count, time_batches
 # Linear growth gives a factor of at most 10.
 MAX_GROWTH = 20
 MAX_SLOWDOWN = 2
+# The portable edition looks for long numbers in JSON from 1 kB on, and 1.16 did so from 64 kB on.
+JSON_BASELINE, MAX_JSON_SLOWDOWN = "05551125", 3
 
 BATCHES = "Python's handle() without polling"
 
@@ -25,7 +27,16 @@ def choose(edition: str, pattern: str) -> list[Row]:
     ]
 
 
-def compare(label: str, now: tuple[int, int], before: tuple[int, int] | None) -> list[str]:
+def max_slowdown(edition: str, row: Row) -> int:
+    """How many times the baseline's cost is too much."""
+    is_json = edition == "portable" and row.input.type == "jsonb"
+    checks_more = is_json and os.environ["BASELINE"] == JSON_BASELINE
+    return MAX_JSON_SLOWDOWN if checks_more else MAX_SLOWDOWN
+
+
+def compare(
+    label: str, now: tuple[int, int], before: tuple[int, int] | None, limit: int
+) -> list[str]:
     """Prints a row from the instructions for its two inputs, and returns its faults."""
     faults = []
     growth = now[1] / now[0]
@@ -37,7 +48,7 @@ def compare(label: str, now: tuple[int, int], before: tuple[int, int] | None) ->
     else:
         ratios = [ours / theirs for ours, theirs in zip(now, before, strict=True)]
         cells += [f"{ratio:.2f}" for ratio in ratios]
-        if max(ratios) >= MAX_SLOWDOWN:
+        if max(ratios) >= limit:
             faults.append(f"it costs {max(ratios):.1f} times what it did")
     print("|", " | ".join(cells), "|", flush=True)
     return faults
@@ -58,7 +69,8 @@ def report(
             faults.append(f"{name}: there is no such call")
             continue
         label = f"{edition} | {row.call.name} | {row.input.name}"
-        faults += [f"{name}: {fault}" for fault in compare(label, now[row], before.get(row))]
+        found = compare(label, now[row], before.get(row), max_slowdown(edition, row))
+        faults += [f"{name}: {fault}" for fault in found]
     return faults
 
 
