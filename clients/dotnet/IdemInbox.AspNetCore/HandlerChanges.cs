@@ -70,7 +70,9 @@ internal sealed class HandlerChanges : IDisposable
         }
         if (saving)
             failed.AbandonSince(null);      // an interceptor threw, which raises no event
-        failed.Discard().Where(_ => !written).ToList().ForEach(Drop);
+        // ChangeTracker.Clear() leaves the entries' states as they were.
+        var tracked = Entries().Select(entry => entry.ToEntityEntry().Entity).ToHashSet(ReferenceEqualityComparer.Instance);
+        failed.Discard().Where(entry => !written && tracked.Contains(entry.Entity)).ToList().ForEach(Drop);
         UndoAssignments(_ => true);
         return context.ChangeTracker.HasChanges();
     }

@@ -325,11 +325,17 @@ public abstract class HttpTests(Edition edition) : EditionTests(edition), IAsync
     }
 
     [Fact]
-    public async Task A_handler_may_catch_a_unique_violation()
+    public async Task A_handler_that_catches_a_unique_violation_must_discard_the_row()
     {
         await Server.AskAsync($"CREATE UNIQUE INDEX ON reservation (order_id) WHERE consumer = '{Name}'");
         await Server.AskAsync(Edition.Insert(Name, 1));
         work = (context, order) => Assert.ThrowsAsync<DbUpdateException>(() => context.Add(order).Context.SaveChangesAsync());
+        await Expect(500, Post("/work"));
+        work = async (context, order) =>
+        {
+            await Assert.ThrowsAsync<DbUpdateException>(() => context.Add(order).Context.SaveChangesAsync());
+            context.ChangeTracker.Clear();
+        };
         await Expect(200, Post("/work"));
         Assert.Equal("1", await Orders());
     }
