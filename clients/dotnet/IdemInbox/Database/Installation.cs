@@ -87,7 +87,7 @@ internal sealed record Installation(string Schema, bool IsVisible, bool IsPortab
     public void RequireGrants()
     {
         if (Forbidden != null)
-            throw new InvalidOperationException($"permission denied for {Forbidden}. Call idem_grant(role, 'consumer').");
+            throw new InvalidOperationException($"permission denied for {Forbidden}. Call idem_grant(role, 'application').");
     }
 
     private static async Task<List<Installation>> ListAsync(
