@@ -241,6 +241,7 @@ sub test_parts
 		my ($kind, $statement) = @$part;
 
 		refuses($statement, $statement, qr/The $kind/);
+		like(sql($planted), qr/probe/, "$kind: the manual's query finds it") if $kind !~ /inherits/;
 		follow_hints($kind);
 		sql('ALTER TABLE idem_manifest DROP IF EXISTS extra');
 	}
