@@ -50,7 +50,7 @@ class Installation(NamedTuple):
         """Raises no UsageError, because a deployment may grant them a moment later."""
         if self.forbidden:
             raise PermissionError(f"permission denied for {self.forbidden}."
-                                  " Call idem_grant(role, 'consumer').")
+                                  " Call idem_grant(role, 'application').")
 
 
 def _numbers(version: str) -> list[int]:
