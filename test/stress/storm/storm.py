@@ -74,6 +74,8 @@ class Round:
             server.execute("CREATE DATABASE " + database)
             server.execute(SETUP, database)
             server.execute(PROCEDURES, database)
+            # Renewals and expiry come round at intervals that follow this retention.
+            server.execute("SELECT idem_inbox_private._idem_store_retention('1 min')", database)
             for consumer in CONSUMERS:
                 server.execute("SELECT idem_register(%s, retention => '10 years', renew => %s)",
                                database, (consumer, consumer != "pay"))
