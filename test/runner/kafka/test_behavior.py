@@ -193,6 +193,7 @@ def test_a_relay_waits_for_the_delivery_report(world):
     with world.database.transaction():
         world.column("SELECT idem_claim('request', %s)", world.name)
         [sent_id] = world.column("SELECT idem_send(%s, 'x'::bytea)::text", world.cluster.output)
+        world.column("SELECT idem_complete()")
     relay = world.start("--relay")
     wait_until(lambda: re.search("not published|to the sweeper", world.log()), "publishing fails")
     world.cluster.tell("fail", PRODUCE, 0, 0)

@@ -116,7 +116,7 @@ class World:
     def store(self, topic):
         """Stores a message for the relay. All have the same record key."""
         self.column("""SELECT idem_claim(%s::text, %s), idem_send(%s, 'x'::bytea,
-                           '{"$idem_send": {"key": {"$idem_bytes": "aw=="}}}')""",
+                           '{"$idem_send": {"key": {"$idem_bytes": "aw=="}}}'), idem_complete()""",
                     uuid4().hex, self.name, topic)
 
     def block(self, message_id):

@@ -51,7 +51,7 @@ export function requireUsable({ version, portable, forbidden }: Installation): v
     throw new UsageError(`the inbox is of version ${String(version)}, but this package needs 1.16 or later. ` +
       `Run ${portable ? 'install()' : 'ALTER EXTENSION idem_inbox UPDATE'}.`);
   }
-  if (forbidden) throw new Error(`permission denied for ${forbidden}. Call idem_grant(role, 'consumer').`);
+  if (forbidden) throw new Error(`permission denied for ${forbidden}. Call idem_grant(role, 'application').`);
 }
 
 /** Throws UsageError for what waiting cannot fix. */
