@@ -10,40 +10,31 @@ DROP EXTENSION idem_inbox;
 CREATE EXTENSION idem_inbox VERSION '1.0';
 DELETE FROM added WHERE proname IN (SELECT proname FROM pg_proc);
 
--- Every new name is checked by the step that adds it.  The extension moves on
--- a version at a time, so that the earlier steps do not run again for each name.
+-- Every new name is checked by a step, before any step adds it.  The extension moves
+-- on a version at a time, so that the earlier steps do not run again for each refusal.
 DO $$
 DECLARE
 	version text;
-	step text;
-	names text[];
 	name text;
 BEGIN
 	ASSERT 'idem_release' IN (TABLE added);
+	FOR name IN TABLE added LOOP
+		EXECUTE format('CREATE FUNCTION %I(point) RETURNS bool RETURN true', name);
+	END LOOP;
 	FOR version IN
 		SELECT target FROM pg_extension_update_paths('idem_inbox')
 		WHERE source = '1.0' AND path IS NOT NULL ORDER BY length(path)
 	LOOP
-		step := format('ALTER EXTENSION idem_inbox UPDATE TO %L', version);
 		BEGIN
-			EXECUTE step;
-			names := ARRAY(TABLE added INTERSECT SELECT proname FROM pg_proc);
-			RAISE transaction_rollback;
-		EXCEPTION WHEN transaction_rollback THEN
-			NULL;
+			EXECUTE format('ALTER EXTENSION idem_inbox UPDATE TO %L', version);
+		EXCEPTION WHEN duplicate_function THEN
+			FOR name IN DELETE FROM added WHERE strpos(SQLERRM, proname || '(point)') > 0 RETURNING proname LOOP
+				EXECUTE format('DROP FUNCTION %I(point)', name);
+			END LOOP;
+			EXECUTE format('ALTER EXTENSION idem_inbox UPDATE TO %L', version);
 		END;
-		FOREACH name IN ARRAY names LOOP
-			BEGIN
-				EXECUTE format('CREATE FUNCTION %I(point) RETURNS bool RETURN true', name);
-				EXECUTE step;
-				RAISE 'the update does not check %', name;
-			EXCEPTION WHEN duplicate_function THEN
-				DELETE FROM added WHERE proname = name;
-			END;
-		END LOOP;
-		EXECUTE step;
 	END LOOP;
-	ASSERT NOT EXISTS (TABLE added);
+	ASSERT NOT EXISTS (TABLE added), 'the update does not check ' || ARRAY(TABLE added)::text;
 END
 $$;
 DROP EXTENSION idem_inbox;

@@ -132,9 +132,9 @@ $node->safe_psql('postgres', q{
 		CONSTRAINT idem_quarantine_pkey PRIMARY KEY (consumer_id, message_id, fingerprint))});
 is( $node->safe_psql('postgres', q{
 		SELECT idem_claim('m-1', 'c', fingerprint => 'a'), idem_claim('m-1', 'c', fingerprint => 'b'),
-			   idem_claim('m-1', 'c', fingerprint => 'b'), idem_settle('m-1', 'c', 'mismatch 62', 'dismiss');
+			   idem_claim('m-1', 'c', fingerprint => 'b');
 		SELECT deliveries FROM idem_quarantine}),
-	"claimed|mismatch|mismatch|t\n2", 'a table of an earlier version');
+	"claimed|mismatch|mismatch\n2", 'a table of an earlier version');
 
 #
 # Functions that were created with another result

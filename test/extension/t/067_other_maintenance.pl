@@ -48,7 +48,7 @@ my $round = q{
 		(SELECT state FROM idem_status($1 || 'e', 'm')),
 		(idem_begin($1 || 'f', 'm')).outcome, idem_abandon($1 || 'f', 'm'),
 		idem_import($1 || 'g', 'm'), idem_import('old', 'm'),
-		idem_settle($1 || 'b', 'm', 'letter', 'dismiss'), idem_forget($1 || 'a', 'm'),
+		idem_settle($1 || 'b', 'm', 'mismatch 79', 'dismiss'), idem_forget($1 || 'a', 'm'),
 		idem_sent(ARRAY[idem_send('d', '', NULL, $1 || 'c', 'm')]),
 		(SELECT count(*) FROM idem_unsent_ready('old', 'm'), idem_unsent_take('m')),
 		idem_finish('2'::jsonb), idem_result($1 || 'c', 'm'),

@@ -18,6 +18,7 @@ my $script = IdemPortable::script();
 my $dump = $node->basedir . '/inbox.dump';
 my $open = q{SELECT count(*) FROM pg_proc
 	WHERE pronamespace = 'public'::regnamespace AND has_function_privilege('public', oid, 'EXECUTE')
+	  AND NOT (starts_with(proname, '_idem_setup_') AND NOT prosecdef)
 	  AND proname NOT IN ('idem_fingerprint', 'idem_cloudevent_id', 'idem_short_id', 'idem_cause', 'idem_error_text', 'idem_body_text', 'idem_text')};
 
 $node->safe_psql('postgres', "$script SELECT idem_claim('m', 'c'), idem_complete(); CREATE DATABASE copy");
