@@ -49,7 +49,8 @@ testPool('the sweeper publishes outside a transaction, and deletes as it goes', 
   await store(inbox, 'a1', 'b1');
   assert.equal(await inbox({
     async publish({ body }) {
-      assert.equal(await value("SELECT count(*)::int FROM pg_stat_activity WHERE usename = 'app' AND xact_start IS NOT NULL AND query ~ 'idem_unsent'"), 0);
+      // The dispatcher may be recording an earlier message, but no transaction waits for this one.
+      while (await value("SELECT count(*)::int FROM pg_stat_activity WHERE usename = 'app' AND xact_start IS NOT NULL AND query ~ 'idem_unsent'")) await sleep(20);
       while (String(body) === 'b1' && (await value(UNSENT)).includes('a1')) await sleep(20);
     },
   }).sweep(0), 2);
