@@ -104,14 +104,6 @@ sub binary_upgrade
 	return;
 }
 
-# Output without the notice that CREATE EXTENSION gives on most of the tests' servers.
-sub without_worker_warning
-{
-	my ($output) = @_;
-
-	return $output =~ s/^.*(?:NOTICE|WARNING):  no background worker (?:will )?maintain.*\n?(?:DETAIL: .*\nHINT: .*\n?)?//gmr;
-}
-
 # poll NODE, QUERY: waits until the query answers "t", for the state that a
 # test depends on; dies, with the query, if that never comes.
 sub poll

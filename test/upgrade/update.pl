@@ -67,7 +67,7 @@ sub restore
 	my ($database, $dump) = @_;
 
 	$node->safe_psql('postgres', "CREATE DATABASE $database");
-	is(IdemTest::without_worker_warning(($node->psql($database, $dump, on_error_stop => 0))[2]),
+	is(($node->psql($database, $dump, on_error_stop => 0))[2],
 		'', "$database: no errors");
 	return;
 }

@@ -102,7 +102,7 @@ for (const [name, makeAdapter] of Object.entries(ADAPTERS)) {
     const { database, runner, effects } = world;
     const adapter = makeAdapter(newPool(database, {
       statement_timeout: 50_000, idle_in_transaction_session_timeout: 70_000,
-      options: '-c idem_inbox.require_finish=on -c idem_inbox.lone_claim=error',
+      options: '-c idem_inbox.require_finish=on',
     }));
     await runner((tx) => adapter.query(tx, `INSERT INTO effect
       VALUES (current_setting('statement_timeout')),

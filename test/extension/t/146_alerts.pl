@@ -150,7 +150,7 @@ $_->quit foreach @sessions;
 firing('waits are counted when they end', @lasting, 'Waits extension');
 
 as('root', 'extension', q{
-	SET idem_inbox.lone_claim = off; SET idem_inbox.require_finish = off; SET maintenance_work_mem = '1MB';
+	SET idem_inbox.require_finish = off; SET maintenance_work_mem = '1MB';
 	SELECT idem_register('another'); SELECT count(*) FROM idem_claim_many(ARRAY(SELECT generate_series(1, 15000)), 'another');
 	SELECT idem_age('1 hour'); SELECT idem_maintain(); SELECT idem_age('11 hours'); SELECT idem_maintain()});
 firing('a backlog, and one consumer too many', @lasting, 'Behind extension', 'ConsumersUncounted extension');

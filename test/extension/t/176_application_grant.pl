@@ -232,7 +232,7 @@ sub test_migrations
 	return;
 }
 
-# For the portable edition, test/upgrade/data makes the grant after a real update.
+# For the portable edition, test/upgrade/portable.pl makes the grant after a real update.
 sub test_update
 {
 	my $dump = $node->basedir . '/dump.sql';
