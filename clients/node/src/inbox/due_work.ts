@@ -12,6 +12,8 @@ import type { InboxDatabase } from './inbox_database.js';
 
 /** The longest that a timer takes. An Inbox leaves time limits to its program. */
 const NO_LIMIT_MS = 2 ** 31 - 1;
+/** A try may outlast it, because its claim locks the letter. */
+const LEASE_MS = 60_000;
 const RENEWAL_POLL_MS = 1000;
 
 async function withService<Tx, T>(
@@ -35,9 +37,13 @@ export function retryDue<Tx>(
   db: InboxDatabase<Tx>, handler: Handler<Tx, Letter>,
   { limit = 100, onLetter }: { limit?: number; onLetter?: (id: string) => void },
 ): Promise<number> {
-  return withService(db, (service, installation) =>
-    assemble(service, installation, (tx, { id, body, headers }) => handler(tx, { id, body, headers } as Letter))
-      .retryLoop.runSome(limit, onLetter));
+  return withService(db, async (service, installation) => {
+    const { retryLoop } = assemble(
+      service, installation, (tx, { id, body, headers }) => handler(tx, { id, body, headers } as Letter),
+      { pass: { limit, leaseMs: LEASE_MS, onLetter } });
+    await retryLoop.run();
+    return retryLoop.processed;
+  });
 }
 
 export async function sweep<Tx>(db: InboxDatabase<Tx>, olderThanMs = 60_000): Promise<number> {

@@ -12,7 +12,7 @@ import { Deliveries } from './deliveries.js';
 import { Finders } from './finders.js';
 import { LetterStore } from './letter_store.js';
 import { Observer } from './observer.js';
-import { RetryLoop } from './retry_loop.js';
+import { RetryLoop, type SinglePass } from './retry_loop.js';
 import { Slots } from './slots.js';
 import { Tries } from './tries.js';
 import type { Consumed, RunnerOptions } from './types.js';
@@ -33,6 +33,12 @@ export interface Parts<Tx> {
   deliveries: Deliveries<Tx>;
 }
 
+interface Variations {
+  scheduling?: Scheduling;
+  awaitsStandby?: boolean;
+  pass?: SinglePass;
+}
+
 export function createScheduling<Tx>(
   service: Service<Tx>, options: Pick<RunnerOptions, 'findId' | 'findKey'> = {},
 ): Scheduling {
@@ -48,7 +54,7 @@ export function createScheduling<Tx>(
 
 export function assemble<Tx>(
   service: Service<Tx>, installation: Installation, handler: Handler<Tx, Consumed>,
-  { scheduling = createScheduling(service), awaitsStandby = false } = {},
+  { scheduling = createScheduling(service), awaitsStandby = false, pass }: Variations = {},
 ): Parts<Tx> {
   const { transactions, consumer, options, log } = service;
   const db = new Database(transactions, consumer, options);
@@ -57,6 +63,6 @@ export function assemble<Tx>(
   const claims = new Claims(db, transactions.limits);
   const tries = new Tries({ service, db, claims, handler, awaitsStandby }, letters, outbox);
   const shared = { service, letters, tries, observer: new Observer(options, log), ...scheduling };
-  const retryLoop = new RetryLoop(shared);
+  const retryLoop = new RetryLoop(shared, pass);
   return { letters, outbox, tries, retryLoop, deliveries: new Deliveries(shared, retryLoop, outbox) };
 }

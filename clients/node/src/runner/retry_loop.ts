@@ -26,8 +26,14 @@ const SLOW_TAKE_MS = 5000;
 const HEAD_START_MS = 3000;
 /** After so many tries in a row that never ended, the inbox parks a letter as it is taken again. */
 const MAX_UNREPORTED_TRIES = 4;
-/** A try may outlast it, because its claim locks the letter. */
-const UNLIMITED_TRY_LEASE_MS = 60_000;
+
+/** Ends the loop once nothing is due, and has it wait for no outage. The service must have one slot. */
+export interface SinglePass {
+  /** How many letters it may take. */
+  limit: number;
+  leaseMs: number;
+  onLetter?: ((id: string) => void) | undefined;
+}
 
 export interface RetryParts<Tx> {
   service: Service<Tx>;
@@ -48,6 +54,9 @@ function wasParkedWithoutId({ id, headers }: Taken): boolean {
 export class RetryLoop<Tx> implements Loop {
   readonly polls = new Polls();
   handledAt = -Infinity;
+  /** How many letters the handler has processed. */
+  processed = 0;
+  private leftToTake: number;
   /** The letters that have been taken, and whose tries have not ended. */
   private taken = 0;
   private alarm = new AbortController();
@@ -55,7 +64,9 @@ export class RetryLoop<Tx> implements Loop {
   private isSuspectRunning = false;
   private headStartEnds = 0;
 
-  constructor(private readonly parts: RetryParts<Tx>) {}
+  constructor(private readonly parts: RetryParts<Tx>, private readonly pass?: SinglePass) {
+    this.leftToTake = pass?.limit ?? Infinity;
+  }
 
   get needsMs(): number {
     return this.parts.service.longestTryMs;
@@ -72,28 +83,14 @@ export class RetryLoop<Tx> implements Loop {
 
   async run(): Promise<void> {
     const { service: { deadlines, shutdown }, slots } = this.parts;
-    if (deadlines.isPolling) this.headStartEnds = performance.now() + HEAD_START_MS;
+    if (deadlines.isPolling && !this.pass) this.headStartEnds = performance.now() + HEAD_START_MS;
     shutdown.signal.addEventListener('abort', () => { this.wake(); });
     while (!shutdown.signal.aborted) {
       if (await this.startDueLetters() > 0) continue;
+      if (this.pass) break;
       await pause(deadlines.allow(this.needsMs) ? POLL_MS : Infinity, this.alarm.signal);
     }
     slots.pauseRetries(0);
-  }
-
-  /**
-   * For an Inbox, in place of run(). Takes one letter at a time, so that one that kills the process
-   * or takes long costs the others nothing. Returns how many the handler has processed.
-   */
-  async runSome(limit: number, onLetter?: (id: string) => void): Promise<number> {
-    let processed = 0;
-    for (let taken = 0; taken < limit; taken++) {
-      const [letter] = await unsampled(() => this.parts.letters.take(1, 1, UNLIMITED_TRY_LEASE_MS));
-      if (!letter) break;
-      onLetter?.(letter.id);
-      if ((await this.tryLetter(letter, -Infinity))?.outcome === 'claimed') processed++;
-    }
-    return processed;
   }
 
   /** Returns how many there were. */
@@ -119,14 +116,16 @@ export class RetryLoop<Tx> implements Loop {
 
   private async take(howMany: number): Promise<Taken[]> {
     const { letters, catchUp, service: { deadlines, shutdown, health } } = this.parts;
-    if (shutdown.signal.aborted) return [];
+    if (shutdown.signal.aborted || this.leftToTake === 0) return [];
     if (this.alarm.signal.aborted) this.alarm = new AbortController();
     if (!deadlines.allow(this.needsMs)) return [];
     const [askedAt, wasIdle] = [performance.now(), this.taken === 0];
     const mayRisk = !this.isSuspectRunning && performance.now() >= this.headStartEnds;
     catchUp.takeBegins();
-    const taken = await health.watchPoll(this.polls.watch(unsampled(() => letters.take(howMany, mayRisk ? 1 : 0))));
+    const poll = this.polls.watch(unsampled(() => letters.take(howMany, mayRisk ? 1 : 0, this.pass?.leaseMs)));
+    const taken = await (this.pass ? poll : health.watchPoll(poll));
     if (!taken) return [];
+    this.leftToTake -= taken.length;
     this.taken += taken.length;
     if (wasIdle && taken.length === 0) this.polls.drainedAt = askedAt;
     for (const letter of taken) catchUp.letterBegins(letter);
@@ -141,7 +140,10 @@ export class RetryLoop<Tx> implements Loop {
     if (!reported) this.isSuspectRunning = true;
     const { key } = notesOf(letter.headers);
     const endTry = key === null ? undefined : pacing.beginTry(key, id);
-    const hasSucceeded = (await this.tryLetter(letter, deadlines.latest))?.verdict === 'ack';
+    this.pass?.onLetter?.(id);
+    const result = await this.tryLetter(letter, this.pass ? -Infinity : deadlines.latest);
+    const hasSucceeded = result?.verdict === 'ack';
+    if (result?.outcome === 'claimed') this.processed++;
     endTry?.(hasSucceeded);
     catchUp.letterEnded(letter, hasSucceeded);
     slots.releaseRetries(1);
