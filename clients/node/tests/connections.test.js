@@ -9,34 +9,12 @@ const { Inbox, Runner } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
 const { fromPrisma } = require('idem-inbox/prisma');
 const {
-  DRIVERS, deferred, newPool, nothing, startRelay, testDrivers, testPool, until,
+  DRIVERS, deferred, newPool, nothing, ownAdapter, startRelay, testDrivers, testPool, until,
 } = require('./drivers');
 const { newPrisma } = require('./prisma');
 const { BOUNCER, NEEDS_BOUNCER, SERVER } = require('./servers');
 
 const SHORT = { timeLimitMs: 1000 };
-
-/** An adapter as a user would write it, which hides its connections from the package. */
-function ownAdapter(pool) {
-  pool.on('error', nothing).on('connect', (client) => client.on('error', nothing));
-  return {
-    async transaction(work) {
-      const client = await pool.connect();
-      try {
-        await client.query('BEGIN');
-        const result = await work(client);
-        await client.query('COMMIT');
-        return result;
-      } catch (error) {
-        await client.query('ROLLBACK');
-        throw error;
-      } finally {
-        client.release();
-      }
-    },
-    query: (client, text, values) => client.query(text, values),
-  };
-}
 
 function discardingAdapter(pool) {
   return { ...ownAdapter(pool), discardConnection: (client) => client.end() };

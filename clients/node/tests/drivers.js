@@ -34,6 +34,28 @@ const ADAPTERS = {
   Prisma: (pool) => fromPrisma(newPrisma(pool), { maxWait: 60_000, timeout: 120_000 }),
 };
 
+/** An adapter as a user would write it, which hides its connections from the package. */
+function ownAdapter(pool) {
+  pool.on('error', nothing).on('connect', (client) => client.on('error', nothing));
+  return {
+    async transaction(work) {
+      const client = await pool.connect();
+      try {
+        await client.query('BEGIN');
+        const result = await work(client);
+        await client.query('COMMIT');
+        return result;
+      } catch (error) {
+        await client.query('ROLLBACK');
+        throw error;
+      } finally {
+        client.release();
+      }
+    },
+    query: (client, text, values) => client.query(text, values),
+  };
+}
+
 function driver(library, edition, bouncer) {
   const adapter = ADAPTERS[library](newPool(DATABASES[edition], bouncer));
   return { name: bouncer ? `${library} behind PgBouncer` : library, edition, adapter };
@@ -144,6 +166,6 @@ async function startRelay(t, target, address = { host: '127.0.0.1', port: 0 }) {
 }
 
 module.exports = {
-  ADAPTERS, DRIVERS, deferred, never, newPool, nothing, startRelay, testDrivers, testPool,
+  ADAPTERS, DRIVERS, deferred, never, newPool, nothing, ownAdapter, startRelay, testDrivers, testPool,
   throwing, until, verdicts,
 };

@@ -54,7 +54,8 @@ export function transactOnLoan<Tx, T>(
 ): Promise<T> {
   // Before Node.js 24, an asynchronous context slows down every promise of the process.
   const shortcut = shortcuts.get(Reflect.get(adapter, 'transaction')) as OnLoan<Tx> | undefined;
-  return shortcut?.(loan, work, defersBegin) ?? offering(loan, (job) => adapter.transaction(job), work);
+  return shortcut?.(loan, work, defersBegin) ??
+    loan.avoidLeftovers(adapter, () => offering(loan, (job) => adapter.transaction(job), work));
 }
 
 /** Makes the transaction function of an adapter that borrows its connection itself. */

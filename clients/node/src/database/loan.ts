@@ -1,6 +1,8 @@
 // One transaction's hold on a connection of a node-postgres pool. The connection goes back only if
 // it is idle and that transaction has ended, and is destroyed otherwise.
 
+import type { Adapter } from '../types.js';
+import { LeftoverCheck } from './leftovers.js';
 import type { PgConnection } from './pg_connection.js';
 import { destroySocket } from './pg_internals.js';
 import type { PgPool } from './pg_pool.js';
@@ -25,6 +27,7 @@ export class Loan {
   wasFaulty = false;
   private pool: PgPool | undefined;
   private held: Held | undefined;
+  private check: LeftoverCheck | undefined;
   private isWaiting = false;
   private hasEnded = false;
   private returning: Promise<void> | undefined;
@@ -41,6 +44,18 @@ export class Loan {
 
   get canBorrow(): boolean {
     return !this.held && !this.isWaiting && !this.hasEnded;
+  }
+
+  /** If there is one, the work must pass its first statement through it. borrow() needs none. */
+  get leftoverCheck(): LeftoverCheck | undefined {
+    return this.pool ? undefined : this.check;
+  }
+
+  /** For an adapter that may not call borrow(). */
+  avoidLeftovers<Tx, T>(adapter: Adapter<Tx>, transact: () => Promise<T>): Promise<T> {
+    if (this.terms.mayJoin || adapter.maxConnections === 'embedded') return transact();
+    this.check = new LeftoverCheck(adapter);
+    return this.check.repeat(transact);
   }
 
   async borrow(pool: PgPool): Promise<PgConnection> {

@@ -17,7 +17,12 @@ const MAX_PAUSE_MS = 5000;
 /** The inboxes that have passed the check, by adapter, because a program may create an Inbox for each delivery. */
 const checked = new WeakMap<object, Map<string, Installation>>();
 
+/** Runs the transaction's first SELECT, and returns its only row. */
+export type QueryFirst = (text: string, ...values: unknown[]) => Promise<unknown>;
+
 interface TryOptions {
+  /** Whether the work begins with queryFirst(). The check for leftovers then costs no round trip. */
+  queriesFirst?: boolean;
   conflicts?: Conflicts | undefined;
   /**
    * Knex reports success as soon as a handler commits or rolls back, and the rest of the work then
@@ -53,28 +58,29 @@ export class InboxDatabase<Tx> extends Database<Tx> {
 
   /** The first transaction also checks the inbox's version and the role's grants. */
   override commit<T>(
-    work: (tx: Tx, confirmation: Confirmation) => Promise<T>, { conflicts = new Conflicts(), hasCommitted }: TryOptions = {},
+    work: (tx: Tx, confirmation: Confirmation, queryFirst: QueryFirst) => Promise<T>,
+    { queriesFirst, conflicts = new Conflicts(), hasCommitted }: TryOptions = {},
   ): Promise<T> {
     return conflicts.repeat(async () => {
       const loan = new Loan();
       const confirmation = new Confirmation(loan);
       const prepared: Work<Tx, T> = async (tx) => {
+        const queryFirst: QueryFirst = (text, ...values) => this.queryFirst(loan, tx, text, values);
+        if (loan.leftoverCheck && !queriesFirst) await queryFirst('SELECT 1');
         if (!this.installation) await this.check(tx);
-        const result = await lend(tx, (lent) => work(lent, confirmation));
+        const result = await lend(tx, (lent) => work(lent, confirmation, queryFirst));
         await confirmation.prepare((text) => this.query(tx, text));
         return result;
       };
       let working: Promise<T> | undefined;
-      const result = await transactOnLoan(this.adapter, loan, (tx) => working = prepared(tx), { defersBegin: false })
-        .finally(() => loan.end());
+      const result = await this.transact(loan, (tx) => working = prepared(tx));
       try {
         await working;
       } catch (error) {
         if (await hasCommitted?.()) return result;
         throw error;
       }
-      await confirmation.confirm(async (xid) =>
-        (await this.adapter.transaction((tx) => this.query(tx, STATUS.text, xid))).rows[0] as TextRow);
+      await confirmation.confirm((xid) => this.askStatus(xid));
       return result;
     });
   }
@@ -82,7 +88,21 @@ export class InboxDatabase<Tx> extends Database<Tx> {
   /** Without the option schema, the search path decides, and that can differ from call to call. */
   async locate(): Promise<Installation> {
     if (this.installation && this.options.schema !== undefined) return this.installation;
-    return this.adapter.transaction((tx) => this.check(tx));
+    return this.commit((tx) => this.check(tx));
+  }
+
+  private transact<T>(loan: Loan, work: Work<Tx, T>): Promise<T> {
+    return transactOnLoan(this.adapter, loan, work, { defersBegin: false }).finally(() => loan.end());
+  }
+
+  private queryFirst({ leftoverCheck }: Loan, tx: Tx, statement: string, values: unknown[]): Promise<TextRow> {
+    const run = async (text: string) => (await this.query(tx, text, ...values)).rows[0] as TextRow;
+    return leftoverCheck?.query(statement, run) ?? run(statement);
+  }
+
+  private askStatus(xid: string): Promise<TextRow> {
+    const loan = new Loan();
+    return this.transact(loan, (tx) => this.queryFirst(loan, tx, STATUS.text, [xid]));
   }
 
   private get checkName(): string {

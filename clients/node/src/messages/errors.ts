@@ -18,6 +18,7 @@ const SHORTEST_DELAY_MS = 500;
 /** So many tries of a message may ask for less than that. */
 const QUICK_TRIES = 10;
 export const NO_COMMIT = 'a handler must not commit or roll back';
+export const LEFT_OPEN = "the pool's connection stays in a transaction; only tryOnce() may run inside a test's";
 export const NOT_AWAITED = 'a query that the handler did not await aborted the transaction';
 export const ROLLED_BACK = 'the transaction was rolled back by a hook, or by a query that the handler did not await';
 

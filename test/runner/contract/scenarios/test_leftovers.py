@@ -1,5 +1,6 @@
 """What a connection brings along, such as a transaction or a setting, decides no message's fate."""
 from harness import expect, scenario
+from harness.runner import Runner
 from harness.world import World
 
 # Their pools take back a connection that is in a transaction.
@@ -7,17 +8,25 @@ RUNNERS = ["node", "kysely", "drizzle", "prisma"]
 CONTENT = {"body": "", "headers": {}, "redelivered": False}
 
 
-@scenario(since="2.0", quick=True, any_edition=True, only=RUNNERS)
-def test_no_message_commits_what_the_last_borrower_has_left_open(world: World) -> None:
+def check_leftovers(world: World, runner: Runner) -> None:
     def leave_transaction() -> None:
         runner.call("leave_transaction", statement="INSERT INTO effect VALUES ('abandoned')").wait()
 
-    runner = world.start(polling=False)
     leave_transaction()
     runner.handle("runner").wait()
     leave_transaction()
     expect(runner.call("process", id="own loop", **CONTENT).wait(), "ack")
     expect((world.effects(), world.backends("state <> 'idle'")), (["own loop", "runner"], []))
+
+
+@scenario(since="2.0", quick=True, any_edition=True, only=RUNNERS)
+def test_no_message_commits_what_the_last_borrower_has_left_open(world: World) -> None:
+    check_leftovers(world, world.start(polling=False))
+
+
+@scenario(since="2.0", quick=True, any_edition=True, only=["node"])
+def test_no_message_commits_a_leftover_under_a_programs_own_adapter(world: World) -> None:
+    check_leftovers(world, world.start(polling=False, pool={"own_adapter": True}))
 
 
 @scenario(since="2.0", adapters=True)
