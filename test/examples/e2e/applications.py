@@ -103,11 +103,11 @@ def node(shop):
         "package.json": '{"type": "module"}',
         migration: block("migration").replace(FORM_PLACEHOLDER, shop.sql)})
     shop.run(shop.owner, [tools / "tsc", "--strict", "--skipLibCheck", "--types", "node",
-                          "--target", "es2022", "--module", "node16", *sources])
+                          "--target", "es2022", "--module", "node16", "--outDir", "out", *sources])
     return Application(
         up=[tools / "node-pg-migrate", "up"], down=[tools / "node-pg-migrate", "down"],
-        call=["node", "call.js"], maintain=["node", "maintain.js"],
-        test=["node", "--test", "once.test.js"], passed=r"pass 1\b")
+        call=["node", "out/call.js"], maintain=["node", "out/maintain.js"],
+        test=[tools / "tsx", "--test", "once.test.ts"], passed=r"pass 1\b")
 
 
 def csharp(shop):

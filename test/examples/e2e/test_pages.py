@@ -11,7 +11,8 @@ from guides import PRODUCTION, form_sql
 from managed import hand_over
 from manual import example
 from programs import needs_dotnet
-from settings import EDITION, IN_SID, TOP
+from settings import EDITION, IN_SID, SANDBOX, TOP
+from tls_proxy import make_certificate
 from waiting import TIMEOUT, wait_until
 
 PAGES = ["python", "node", "csharp", "go", "java", "rust", "ruby", "plpgsql"]
@@ -42,8 +43,9 @@ def test_the_starters_grants_are_those_in_its_header():
 class Shop:
     """A database whose owner is no superuser, and whose application logs in as another role."""
 
-    def __init__(self, database, form, directory):
+    def __init__(self, database, form, directory, certificate):
         self.database, self.form, self.directory = database, form, directory
+        self.certificate = certificate
         self.owner = hand_over(database)
         self.app = f"{self.owner}_app"
         self.sql = form_sql(form)
@@ -57,13 +59,17 @@ class Shop:
             session.execute(re.sub(r"\bapp\b", self.app, statements))
 
     def environment(self, role):
+        """Each driver must use TLS, as a managed server demands."""
         port, name = os.environ["PGPORT"], self.owner
+        tls = f"sslmode=verify-full&sslrootcert={self.certificate}"
         return os.environ | {
-            "PGUSER": role,
-            "DATABASE_URL": f"postgres://{role}@127.0.0.1:{port}/{name}",
-            "JDBC_URL": f"jdbc:postgresql://127.0.0.1:{port}/{name}?user={role}",
+            "PGUSER": role, "PGHOST": "localhost",
+            "PGSSLMODE": "verify-full", "PGSSLROOTCERT": str(self.certificate),
+            "DATABASE_URL": f"postgres://{role}@localhost:{port}/{name}?{tls}",
+            "JDBC_URL": f"jdbc:postgresql://localhost:{port}/{name}?user={role}&{tls}",
             "ConnectionStrings__Shop":
-                f"Host=127.0.0.1;Port={port};Username={role};Database={name}"}
+                f"Host=localhost;Port={port};Username={role};Database={name};"
+                f"SSL Mode=VerifyFull;Root Certificate={self.certificate}"}
 
     def run(self, role, command, must_succeed=True):
         """Returns its output."""
@@ -97,10 +103,24 @@ class Shop:
             """ if self.form == "starter" else "SELECT inbox.idem_age('1 year')")
 
 
+@pytest.fixture(scope="module")
+def certificate(server):
+    """The server offers TLS with it, for the tests of this file."""
+    path = make_certificate(SANDBOX / "pages.pem", "localhost")
+    settings = {"ssl_cert_file": path, "ssl_key_file": path.with_suffix(".key"), "ssl": "on"}
+    for name, value in settings.items():
+        administer(f"ALTER SYSTEM SET {name} = '{value}'")
+    administer("SELECT pg_reload_conf()")
+    with connect(dbname="postgres") as session:
+        wait_until(lambda: session.value("SHOW ssl") == "on", "the server offers TLS")
+    yield path
+    administer("ALTER SYSTEM RESET ssl")
+
+
 @pytest.fixture(params=sorted({"starter", "portable", EDITION}))
-def shop(request, create_database, directory):
+def shop(request, create_database, directory, certificate):
     with closing(create_database(edition=None)) as database:
-        shop = Shop(database, request.param, directory)
+        shop = Shop(database, request.param, directory, certificate)
         yield shop
     administer(f"DROP DATABASE IF EXISTS {shop.owner}_test")  # Rails creates it.
 
