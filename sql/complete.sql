@@ -81,9 +81,22 @@ BEGIN;
 SELECT idem_claim('g-1', 'inventory.reserve');
 SELECT idem_claim('g-2', 'inventory.reserve');
 SELECT idem_forget('g-1', 'inventory.reserve');
-SELECT idem_finish('1'::jsonb) >= 1 AS completed;
+SELECT idem_finish('1'::jsonb) AS completed;
 COMMIT;
 SELECT message_id, result FROM idem_inbox WHERE message_id >= 'g-' AND message_id < 'h';
+
+-- idem_finish() after each claim; a savepoint undoes its result, and the forgetting too
+BEGIN;
+SELECT max(finished) FROM (SELECT idem_claim('many-' || i, 'inventory.reserve'), idem_finish() AS finished
+						   FROM generate_series(1, 1100) i) each_claim;
+SAVEPOINT s;
+SELECT idem_forget('many-7', 'inventory.reserve'), idem_finish('1');
+ROLLBACK TO s;
+SELECT idem_finish();
+SELECT idem_forget('many-7', 'inventory.reserve'), idem_finish('2');
+SELECT idem_claim('many-7', 'inventory.reserve'), idem_finish('3');
+SELECT result, count(*) FROM idem_inbox WHERE message_id::text LIKE 'many-%' GROUP BY 1 ORDER BY 1;
+ROLLBACK;
 
 -- several consumers, in PL/pgSQL with a handler
 DO $$

@@ -38,6 +38,7 @@ typedef enum IdemCount
 
 	/* for the transaction itself */
 	IDEM_COUNT_REGISTERED = IDEM_SHARED_COUNTS, /* the consumer itself */
+	IDEM_COUNT_FORGOTTEN,		/* its own claims */
 	IDEM_COUNTS
 } IdemCount;
 

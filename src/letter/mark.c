@@ -32,6 +32,10 @@ set_mark(IdemRecord *record, bool claimable)
 bool
 idem_mark_record(IdemRecord *record, bool claimable)
 {
+	IdemKey		key = idem_record_key(record);
+
+	if (claimable)
+		idem_note_forgetting(&key);
 	set_mark(record, claimable);
 	return idem_record_update(record);
 }
@@ -40,7 +44,12 @@ idem_mark_record(IdemRecord *record, bool claimable)
 bool
 idem_forget_record(IdemRecord *record)
 {
-	return IDEM_IS_DEAD_LETTER(record) ? idem_mark_record(record, true) : idem_record_give_up(record);
+	IdemKey		key = idem_record_key(record);
+
+	if (IDEM_IS_DEAD_LETTER(record))
+		return idem_mark_record(record, true);
+	idem_note_forgetting(&key);
+	return idem_record_give_up(record);
 }
 
 /*
