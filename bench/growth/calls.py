@@ -174,6 +174,23 @@ CALLS = [
         "SELECT outcome FROM idem_claim_positions('s', "
         "ARRAY(SELECT generate_series(1::bigint, :count)), :c); SELECT idem_finish()",
     ),
+    # A call for each message of one transaction
+    Call(
+        "idem_claim_position, for each",
+        (replace(IDS, parts=1000),),
+        "SELECT count(idem_claim_position('s', i, :c)) FROM generate_series(1, :count) i; "
+        "SELECT idem_finish()",
+    ),
+    Call(
+        "idem_finish, after each claim",
+        LISTS,
+        "SELECT count((idem_claim(id, :c), idem_finish())) FROM unnest(:ids) id",
+    ),
+    Call(
+        "idem_finish, with a result after each claim",
+        LISTS,
+        "SELECT count((idem_claim(id, :c), idem_finish('1'))) FROM unnest(:ids) id",
+    ),
     Call("idem_replay", LISTS, "SELECT idem_replay(:c, :ids)", ALL_DEAD),
     Call("idem_forget_many", LISTS, "CALL idem_forget_many(:c, message_ids => :ids)", ALL_DONE),
     Call(
