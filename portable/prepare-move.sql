@@ -2,7 +2,7 @@
 --
 -- It turns off the timeouts that would cancel the move, until the transaction ends.  And it
 -- refuses if other objects depend on the inbox in the current schema, which would otherwise
--- stop the move only after the export.  It changes nothing, and needs no library.
+-- stop the move only after the export, or vanish in it.  It changes nothing, and needs no library.
 
 SET LOCAL statement_timeout = 0;
 SET LOCAL idle_in_transaction_session_timeout = 0;
@@ -51,6 +51,11 @@ BEGIN
 		FROM part p JOIN pg_depend d ON (d.refclassid, d.refobjid) = (p.classid, p.objid)
 			 LEFT JOIN pg_depend whole ON (whole.classid, whole.objid, whole.objsubid, whole.deptype) = (d.classid, d.objid, 0, 'i')
 		WHERE (d.classid, d.objid) NOT IN (TABLE part)
+		UNION ALL
+		-- These would go with the inbox's tables, and nothing would fail for lack of them.
+		SELECT p.classid, p.objid, 0, false FROM part p LEFT JOIN pg_trigger t ON (t.tableoid, t.oid) = (p.classid, p.objid)
+		WHERE p.classid IN ('pg_publication_rel'::regclass, 'pg_policy'::regclass)
+		   OR NOT t.tgisinternal AND ('pg_proc'::regclass::oid, t.tgfoid) NOT IN (TABLE part)
 	), finding AS (
 		SELECT pg_describe_object(d.classid, d.objid, CASE WHEN c.relkind IN ('v', 'm') THEN 0 ELSE d.objsubid END) AS name,
 			   CASE WHEN c.relkind IN ('r', 'p', 'f') AND a.attinhcount = 0 THEN

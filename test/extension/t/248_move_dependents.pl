@@ -30,6 +30,11 @@ my @dependents = (
 		'ALTER TABLE public.invoice DROP CONSTRAINT consumer' ],
 	[ 'default value for column short of table public.invoice', q{ALTER TABLE public.invoice ADD short text DEFAULT idem_short_id('a')},
 		'ALTER TABLE public.invoice ALTER short DROP DEFAULT' ],
+	[ 'publication of table idem_outbox in publication relay', 'CREATE PUBLICATION relay FOR TABLE idem_outbox', 'DROP PUBLICATION relay' ],
+	[ 'policy tenant on table idem_letter', 'CREATE POLICY tenant ON idem_letter USING (true)', 'DROP POLICY tenant ON idem_letter' ],
+	[ 'trigger audit on table idem_letter',
+		q{CREATE FUNCTION public.audit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+		  CREATE TRIGGER audit AFTER INSERT ON idem_letter EXECUTE FUNCTION public.audit()}, 'DROP FUNCTION public.audit CASCADE' ],
 	[ 'column print of table public.invoice', 'ALTER TABLE public.invoice ADD print bytea GENERATED ALWAYS AS (idem_fingerprint(note)) STORED' ],
 	[ 'column outcomes of table public.invoice', q{ALTER TABLE public.invoice ADD outcomes idem_outcome[]; UPDATE public.invoice SET outcomes = '{busy}'} ],
 	[ 'column Outcome of table public.log', 'CREATE TABLE public.log (day int, "Outcome" idem_outcome) PARTITION BY LIST (day)' ],
