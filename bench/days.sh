@@ -37,6 +37,15 @@ claims()
     esac
 }
 
+# completion SYSTEM: what ends its claims
+completion()
+{
+    case $1 in
+        inbox) echo "PERFORM idem_complete();" ;;
+        portable) echo "PERFORM portable.idem_complete();" ;;
+    esac
+}
+
 # upkeep SYSTEM MINUTES: what follows each minute's claims
 upkeep()
 {
@@ -83,6 +92,7 @@ BEGIN
             $(claims "$1");
             GET DIAGNOSTICS claimed = ROW_COUNT;
             ASSERT claimed = high - low + 1, 'a new message was taken for a duplicate';
+            $(completion "$1")
             COMMIT;
             total := total + $commit_bytes * (claimed - 1);
         END LOOP;
@@ -104,8 +114,8 @@ measure_extension()
     local half_hours=$((arrived * 48 / rate / 8))
     local minutes=$((30 * (half_hours > 10 ? half_hours : 10)))
     local messages=$((minutes * rate / 1440))
-    local -x PGOPTIONS="-c idem_inbox.retention=$((arrived * 86400 / rate))"
 
+    sql -c "SELECT idem_set_retention('$((arrived * 86400 / rate)) s')" >/dev/null
     sql -c "CALL fill_inbox($arrived, $rows)"
     # Filling leaves no unpacked records, so the first hour is not typical.
     play inbox "$arrived" 60 30 >/dev/null

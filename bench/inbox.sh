@@ -57,6 +57,16 @@ claim_in()
     esac
 }
 
+# message_in SYSTEM ID TIME: the same as a whole transaction, so the extension completes its claim.
+message_in()
+{
+    if [ "$1" = inbox ]; then
+        echo "SELECT CASE WHEN idem_claim($2, '$consumer') = 'claimed' THEN idem_complete() END"
+    else
+        claim_in "$@"
+    fi
+}
+
 # table_of SYSTEM: of one that keeps its records in a single table
 table_of()
 {

@@ -64,6 +64,7 @@ BEGIN
         SELECT (explained -> 0 -> 'Plan' ->> 'Shared Hit Blocks')::int +
                (explained -> 0 -> 'Plan' ->> 'Shared Read Blocks')::int
         WHERE i >= 1000;
+        PERFORM idem_complete() FROM idem_claims();
         COMMIT;
     END LOOP;
 END \$\$;
@@ -75,7 +76,7 @@ SQL
 latency()
 {
     printf '%s\n' '\set m random(1000000000, 1000000000000000)' \
-        "$(claim_in inbox "id(:m)" "")" >"$work/claim.sql"
+        "$(message_in inbox "id(:m)" "")" >"$work/claim.sql"
     rm -f "$work"/latency.*
     "${@:-true}" &
     pgbench -n -M prepared -c 2 -R 1000 -T "$seconds" -l --log-prefix="$work/latency" \

@@ -33,7 +33,7 @@ prepare()
     sql -c "SET client_min_messages = warning" -c "CREATE EXTENSION IF NOT EXISTS pg_prewarm"
     fill "$rows" "$1" inbox tuned plain
     for system in inbox tuned plain; do
-        claim_in "$system" "id(:i)" "now()" >"$work/claim"
+        message_in "$system" "id(:i)" "now()" >"$work/claim"
         for ((i = rows + 1; i <= rows + count; i++)); do
             printf '\\set i %d\n%s;\n' "$i" "$(<"$work/claim")"
         done | sql >/dev/null
@@ -64,7 +64,7 @@ part()
 first_claim()
 {
     printf '%s\n' "select 1" "select pg_backend_pid()" \
-        "$(claim_in "$1" "'$(head -n 1 "$work/first")'" "now()")" "select pg_backend_pid()" | profile "$1"
+        "$(message_in "$1" "'$(head -n 1 "$work/first")'" "now()")" "select pg_backend_pid()" | profile "$1"
 }
 
 # transactions STATEMENT IDS
@@ -78,9 +78,9 @@ transactions()
 
 claims()
 {
-    transactions "$(claim_in inbox "\$1" "")" "$1"
-    transactions "$(claim_in tuned "\$1::uuid" "now()")" "$1"
-    transactions "$(claim_in plain "\$1" "now()")" "$1"
+    transactions "$(message_in inbox "\$1" "")" "$1"
+    transactions "$(message_in tuned "\$1::uuid" "now()")" "$1"
+    transactions "$(message_in plain "\$1" "now()")" "$1"
 }
 
 # A session remembers where each page of a filter is once it has read it.  The lookups
@@ -115,7 +115,7 @@ row()
 cat <<TEXT
 ## Instructions per claim
 
-The table shows what one claim or INSERT adds to its transaction, with $rows records.
+The table shows what one claim with its completion, or one INSERT, adds to its transaction, with $rows records.
 
 | Message | Ids | Extension, thousand instructions | Tuned table, thousand instructions | Plain table, thousand instructions | Ratio to the tuned table | Ratio to the plain table |
 |---|---|--:|--:|--:|--:|--:|

@@ -39,7 +39,7 @@ drain()
     started=$(date +%s.%N)
     pgbench -n -M prepared -t "$1" -f - >/dev/null <<'SQL' || return
 SELECT message_id FROM idem_retry_take('c') \gset
-SELECT 1 AS claimed WHERE idem_claim_retry(:message_id::text, 'c') = 'claimed' \gset
+SELECT idem_complete() AS completed WHERE idem_claim_retry(:message_id::text, 'c') = 'claimed' \gset
 SQL
     calc "$(date +%s.%N) - $started" %.2f
 }
@@ -48,7 +48,7 @@ SQL
 instructions()
 {
     {
-        echo "prepare claim(text) as select $1"
+        echo "prepare claim(text) as select $1, idem_complete()"
         for round in 1 2; do
             seq -f "execute claim('${1%%(*}-$round-%g')" $claims
             echo "select pg_backend_pid()"

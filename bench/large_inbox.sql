@@ -30,6 +30,9 @@ BEGIN
 	FOR i IN 0 .. claims - 1 LOOP
 		outcome := idem_claim(id(first + i * stride), claimant());
 		ASSERT outcome = expected, format('a claim returned %s instead of %s', outcome, expected);
+		IF outcome = 'claimed' THEN
+			PERFORM idem_complete();
+		END IF;
 		COMMIT;
 	END LOOP;
 	microseconds := extract(epoch FROM clock_timestamp() - before) * 1e6 / claims;

@@ -68,8 +68,8 @@ profile()
         echo "prepare receive(text) as select idem_receive(\$1, 'orders'," \
             "repeat('x', 200)::bytea, '{\"type\": \"order\"}', '0123456789abcdef')"
         echo "prepare take as select count(*) from idem_retry_take('orders', $batch, '1 hour', 1)"
-        echo "prepare retry(text) as select idem_claim_retry(\$1, 'orders')"
-        echo "prepare claim(text) as select idem_claim(\$1, 'orders')"
+        echo "prepare retry(text) as select idem_claim_retry(\$1, 'orders'), idem_complete()"
+        echo "prepare claim(text) as select idem_claim(\$1, 'orders'), idem_complete()"
         claim "${ids[@]:0:warm_up}"
         claim "${ids[@]:warm_up}"
         round "${ids[@]:0:warm_up}"

@@ -7,7 +7,7 @@
 # shellcheck source=bench/rounds.sh
 . "$(dirname "$0")/rounds.sh"
 
-own_server "shared_buffers = 1GB" "idem_inbox.require_finish = on"
+own_server "shared_buffers = 1GB"
 start_own
 fill "$rows" uuid4 inbox tuned
 create_work

@@ -115,7 +115,7 @@ row()
         "$(rates tuned | median)" "$(ratio_to_baseline inbox)"
 }
 
-own_server "shared_buffers = 2GB" "idem_inbox.require_finish = on"
+own_server "shared_buffers = 2GB"
 start_own
 for kind in $kinds; do
     sql -d postgres -c "CREATE DATABASE $kind"

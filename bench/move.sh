@@ -11,7 +11,7 @@ set -eu -o pipefail
 
 declare -A labels=([uuid]="UUIDs" [result]="Text ids, fingerprints and results")
 declare -A deliveries=(
-    [uuid]="idem_claim(md5(i::text)::uuid, 'billing')"
+    [uuid]="idem_claim(md5(i::text)::uuid, 'billing'), idem_complete()"
     [result]="idem_claim('order-' || i, 'billing', sha256(int8send(i))), idem_complete('order-' || i, 'billing',
               jsonb_build_object('status', 'paid', 'amount', i % 9999, 'currency', 'EUR', 'charge', md5(i::text)))"
 )

@@ -100,6 +100,7 @@ measure_calls()
         echo "prepare nothing(text) as select \$1, $body is null"
         echo "prepare enqueue(text) as select idem_enqueue('s', 'orders', $body, null, \$1)"
         echo "prepare claim(text) as select idem_claim(\$1, 's')"
+        echo "prepare complete as select idem_complete()"
         echo "prepare send(text) as select idem_send('orders', $body, null, \$1, 's')"
         echo "prepare ready(text) as select set_config('bench.ids', array_agg(id)::text, false) is null" \
             "from idem_unsent_ready(\$1, 's')"
@@ -108,8 +109,8 @@ measure_calls()
         part effect 100 "execute effect"
         part one 100 "execute enqueue('#')" "${round[@]}"
         echo "execute sent"
-        part claim 100 begin "execute claim('a#')" commit
-        part send 100 begin "execute claim('b#')" "execute send('b#')" commit
+        part claim 100 begin "execute claim('a#')" "execute complete" commit
+        part send 100 begin "execute claim('b#')" "execute send('b#')" "execute complete" commit
         part publish 100 "execute ready('b#')" "execute sent"
         part unkeyed 100 "execute enqueue(null)"
         part keyed 100 "execute enqueue('#')"

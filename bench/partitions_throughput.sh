@@ -1,6 +1,6 @@
 #!/bin/bash
 # Durable throughput of the extension's two calls, compared with both forms of the daily partitions of
-# daily.sql.  KINDS chooses the ids.  The server has stock settings and require_finish, and rounds.sh
+# daily.sql.  KINDS chooses the ids.  The server has stock settings, and rounds.sh
 # describes the rounds.  At each simulated midnight, the partitions pay for a VACUUM and their rotation.
 
 : "${ROWS:=1000000}" "${ROUNDS:=17}"
@@ -9,7 +9,7 @@
 
 declare -A new_ids=([uuid4]=$new_id [uuid7]="uuid7_now(:m)")
 
-own_server "idem_inbox.require_finish = on"
+own_server
 start_own
 create_work
 # These ids follow those of uuid7_of() in inbox.sql, whatever the date is.

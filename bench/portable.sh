@@ -10,17 +10,16 @@ few=20 many=220
 consumer=inventory.reserve-stock
 claim="SELECT portable.idem_claim(ID, '$consumer')"
 insert="INSERT INTO plain_inbox VALUES (ID, '$consumer') ON CONFLICT DO NOTHING"
+complete="SELECT portable.idem_complete()"
 
-# Label, kind of argument, the portable edition's statement, and the plain one.  The last has the guard on.
+# Label, kind of argument, the portable edition's statements, and the plain one.
 calls=(
-    "new|new|$claim|$insert"
+    "new|new|$claim; $complete|$insert"
     "duplicate|duplicate|$claim|$insert"
-    "new, with \`idem_complete()\`|new|$claim; SELECT portable.idem_complete()|$insert"
-    "new, with \`max_wait\`|new|${claim%)}, max_wait => '1 s')|$insert"
-    "new uuid, with the fingerprint of a short text|uuid|${claim%)}, portable.idem_fingerprint(ID::text))|$insert"
-    "stream position|position|SELECT portable.idem_claim_position('orders/0', ID, '$consumer')|UPDATE plain_offsets \
+    "new, with \`max_wait\`|new|${claim%)}, max_wait => '1 s'); $complete|$insert"
+    "new uuid, with the fingerprint of a short text|uuid|${claim%)}, portable.idem_fingerprint(ID::text)); $complete|$insert"
+    "stream position|position|SELECT portable.idem_claim_position('orders/0', ID, '$consumer'); $complete|UPDATE plain_offsets \
 SET position = ID WHERE consumer = '$consumer' AND stream = 'orders/0' AND position < ID"
-    "new, with \`idem_complete()\` and \`require_finish\`|guarded|$claim; SELECT portable.idem_complete()|$insert"
 )
 
 own_server "shared_preload_libraries = ''" "shared_buffers = 2GB" "work_mem = 1GB"
@@ -32,7 +31,7 @@ sql -c "CREATE SCHEMA portable" -c "SET search_path = portable" -f "$here/../por
         CREATE TABLE public.plain_offsets (consumer text, stream text, position bigint, PRIMARY KEY (consumer, stream));
         INSERT INTO public.plain_offsets VALUES ('$consumer', 'orders/0', 0);
         GRANT ALL ON public.plain_inbox, public.plain_offsets TO app;
-        SELECT idem_register('$consumer', owner => 'app'), idem_claim_position('orders/0', 0, '$consumer')" >/dev/null
+        SELECT idem_register('$consumer', owner => 'app'), idem_import_position('orders/0', 0, '$consumer')" >/dev/null
 
 # fill FIRST LAST: the same random UUIDs in both tables
 fill()
@@ -42,7 +41,7 @@ WITH id AS (INSERT INTO plain_inbox
             SELECT m, '$consumer' FROM (SELECT md5(i::text)::uuid FROM generate_series($1, $2) i ORDER BY 1) i(m)
             RETURNING message_id)
 INSERT INTO portable.idem_record (written_at, received_at, completed_at, consumer_id, claim_number, message_id)
-SELECT now(), now(), now(), 1, 1, message_id FROM id;
+SELECT t, t, t, 1, 1, message_id FROM id, (VALUES (now() - interval '1 s')) earlier(t);
 VACUUM ANALYZE;
 SQL
 }
@@ -56,7 +55,7 @@ transactions()
     case $1 in
         duplicate) value="md5(i::text)::uuid" ;;
         uuid) type=uuid ;;
-        position) type=bigint value="$size + i" ;;
+        position) type=bigint value="$positions + i" ;;
     esac
     IFS=';' read -ra statements <<<"${2//ID/\$1}"
     echo "DEALLOCATE ALL"
@@ -77,8 +76,6 @@ count_instructions()
     echo "SET ROLE app" >"$work/input"
     for call in "${calls[@]}"; do
         IFS='|' read -r _ kind portable plain <<<"$call"
-        [ "$kind" != guarded ] ||
-            echo "RESET ROLE; UPDATE portable.idem_setting SET require_finish = true; SET ROLE app"
         transactions "$kind" "$portable"
         transactions "$kind" "SELECT ID$([[ $portable != *';'* ]] || echo '; SELECT true')"
         transactions "$kind" "$plain"
@@ -91,7 +88,7 @@ count_instructions()
         return 1
     fi
     start_own
-    sql -c "UPDATE portable.idem_setting SET require_finish = false"
+    positions=$((positions + many))
     for call in "${calls[@]}"; do
         counts=()
         while [ ${#counts[@]} -lt 4 ]; do
@@ -108,10 +105,10 @@ count_instructions()
 cat <<'TEXT'
 ## The portable edition
 
-The figures are the instructions that each call adds, with random UUIDs as text. A stream position is
+The figures are the instructions that a claim and its `idem_complete()` add, with random UUIDs as text. A stream position is
 compared with an UPDATE of an offsets table.
 TEXT
-filled=0
+filled=0 positions=0
 for size in $sizes; do
     fill $((filled + 1)) "$size"
     filled=$size

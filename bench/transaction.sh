@@ -4,7 +4,7 @@
 # KINDS chooses the rows, and BUFFERS the values of shared_buffers.  The values after the first
 # get only the first row.  rounds.sh describes the rounds.
 #
-# The server has stock settings and require_finish.  In the row with three round trips, both sides
+# The server has stock settings.  In the row with three round trips, both sides
 # send BEGIN with the claim, and the completion with COMMIT.  The tuned table's VACUUM, and the
 # portable edition's expiry and VACUUM, are timed once, with a fifth of the records expired.
 
@@ -21,14 +21,13 @@ for kind in $kinds; do
     [ -n "${titles[$kind]:-}" ] || { echo "KINDS must be some of: ${!titles[*]}" >&2; exit 1; }
 done
 
-own_server "checkpoint_timeout = 5min" "shared_buffers = 4GB" "idem_inbox.require_finish = on"
+own_server "checkpoint_timeout = 5min" "shared_buffers = 4GB"
 start_own
 fill "$rows" uuid4 inbox portable tuned
 create_work
 sql <<SQL
 ALTER TABLE tuned_inbox SET (autovacuum_enabled = off);
 ALTER TABLE portable.idem_record SET (autovacuum_enabled = off);
-UPDATE portable.idem_setting SET require_finish = true;
 SQL
 
 # ratio SYSTEM KIND: to the tuned table.  No third side runs in between, because its WAL would
