@@ -9,7 +9,6 @@ import { PgPool } from './database/pg_pool.js';
 import { transactionsOn } from './database/pg_transaction.js';
 import { lend } from './database/transaction_guard.js';
 import { UsageError } from './messages/errors.js';
-import { warnOfLibrary } from './messages/log_text.js';
 import { sendWith } from './outbox/request.js';
 import type { Adapter, Send } from './types.js';
 
@@ -48,7 +47,6 @@ export function fromDrizzle<Tx>(db: Transactions<Tx>): Adapter<Tx> {
   // Drizzle's own transaction() leaks its client if BEGIN fails, and misses a COMMIT that rolls back.
   const pool = session.client as Pool;
   const transact = transactionsOn(PgPool.of(pool));
-  let hasWarned = false;
 
   /** Lets Drizzle build its transaction object, without sending BEGIN and COMMIT. */
   async function wrap(client: PoolClient): Promise<Tx> {
@@ -57,9 +55,8 @@ export function fromDrizzle<Tx>(db: Transactions<Tx>): Adapter<Tx> {
     const own = Object.assign(Object.create(session ?? null) as Session<Tx>, { client: standIn });
     const tx = await own.transaction((created) => Promise.resolve(created));
     Object.assign(own, { client });
-    if ((swallowed === 0 || sessionOf(tx)?.client !== client) && !hasWarned) {
-      hasWarned = true;
-      warnOfLibrary("cannot give Drizzle the claim's connection, so a handler's work may commit " +
+    if (swallowed === 0 || sessionOf(tx)?.client !== client) {
+      throw new UsageError("cannot give Drizzle the claim's connection, so a handler's work could commit " +
         'without its claim. Use a tested version of drizzle-orm.');
     }
     return Object.assign(tx as Tx & object, { [DIRECT]: directOf(client) });

@@ -43,13 +43,17 @@ testPool('a pool that Prisma has created causes no warning', async (world) => {
   assert.deepEqual(await warningsOf(world, fromPrisma(prisma, PATIENT)), []);
 });
 
-testPool('a Prisma that hides its pool causes a warning', async (world) => {
-  const factory = new PrismaPg(newPool(world.database));
+function prismaHiding(pool) {
+  const factory = new PrismaPg(pool);
   async function connect() {
     return Object.assign(await factory.connect(), { underlyingDriver: undefined });
   }
   const adapter = { provider: factory.provider, adapterName: factory.adapterName, connect };
-  await assertWarns(world, fromPrisma(new PrismaClient({ adapter }), PATIENT), /Prisma.*commit failed work/);
+  return fromPrisma(new PrismaClient({ adapter }), PATIENT);
+}
+
+testPool('a Prisma that hides its pool causes a warning', async (world) => {
+  await assertWarns(world, prismaHiding(newPool(world.database)), /Prisma.*outlast the time limit/);
 });
 
 testPool("a pool that is not Kysely's causes a warning", async (world) => {
@@ -57,15 +61,33 @@ testPool("a pool that is not Kysely's causes a warning", async (world) => {
   await assertWarns(world, fromKysely(kysely, newPool(world.database)), /Kysely.*PostgresDialect/);
 });
 
-testPool('a Drizzle that keeps to its own connection causes a warning', async ({ t, database }) => {
-  const { mock } = t.mock.method(process, 'emitWarning', nothing);
+testPool('a Drizzle that keeps to its own connection is refused', async ({ database, runner, inbox }) => {
   const db = drizzle(newPool(database));
   const { session } = db._;
   session.transaction = session.transaction.bind(session);
-  const adapter = fromDrizzle(db);
-  await Promise.all([adapter.transaction(nothing), adapter.transaction(nothing)]);
-  assert.equal(mock.callCount(), 1);
-  assert.match(mock.calls[0].arguments[0], /Drizzle.*without its claim/);
+  const refusal = { name: 'UsageError', message: /Drizzle.*without its claim/ };
+  await assert.rejects(runner(assert.fail, {}, fromDrizzle(db)).start(), refusal);
+  await assert.rejects(inbox({}, fromDrizzle(db)).process({ id: 'a' }, assert.fail), refusal);
+});
+
+testPool('if its pool is out of reach, a lost ROLLBACK of Prisma commits no failed work', async (world) => {
+  world.t.mock.method(process, 'emitWarning', nothing);
+  let losesRollback = true;
+  const pool = newPool(world.database, { max: 1 }).on('connect', (client) => {
+    const query = client.query.bind(client);
+    client.query = (config, ...rest) => {
+      if (!losesRollback || (config.text ?? config) !== 'ROLLBACK') return query(config, ...rest);
+      losesRollback = false;
+      return Promise.reject(new Error('Query read timeout'));
+    };
+  });
+  const adapter = prismaHiding(pool);
+  const inbox = world.inbox({ attempts: 1 }, adapter);
+  await inbox.process({ id: 'a', body: '' }, async (tx) => {
+    await adapter.query(tx, "INSERT INTO effect VALUES ('failed')", []);
+    throw new Error('no such customer');
+  });
+  assert.deepEqual([losesRollback, await world.effects(), await world.listed()], [false, [], { a: 'retrying' }]);
 });
 
 for (const member of ['secretKey', '_connecting']) {

@@ -79,8 +79,8 @@ export function libraryTransaction<Tx>(
     const result = await transact((tx) => {
       if (loan.canBorrow && !hasWarned) {
         hasWarned = true;
-        warnOfLibrary(`cannot reach ${library}'s connections, so it cannot discard one whose ROLLBACK ` +
-          `was lost, and a later transaction may commit failed work. ${remedy}`);
+        warnOfLibrary(`cannot reach ${library}'s connections, so queries and connections that hang ` +
+          `may outlast the time limit. ${remedy}`);
       }
       const { connection } = loan;
       ending = connection?.reset();
