@@ -11,8 +11,8 @@ def send_old_records(world: World) -> None:
 
 
 def show_age(world: World) -> None:
-    """The role has only the grants of a consumer. Those of an application include this one."""
-    world.database.execute("GRANT SELECT ON idem_consumer TO app")
+    """The role has only the grants of a consumer, which do not cover idem_consumer."""
+    world.database.execute("GRANT SELECT (name, created_at) ON idem_consumer TO app")
 
 
 def make_consumer_old(world: World) -> None:
@@ -45,6 +45,13 @@ def test_a_new_consumer_reads_old_records(world: World) -> None:
     world.start()
     world.finish()
     require(OLD_RECORDS not in world.log(), "it has warned")
+
+
+def test_a_new_consumer_of_an_application_reads_old_records(world: World) -> None:
+    world.database.execute("SELECT idem_grant('app', 'application')")
+    send_old_records(world)
+    world.start()
+    world.finish()
 
 
 def test_a_consumer_that_cannot_see_its_age_needs_the_option(world: World) -> None:
