@@ -9,7 +9,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemConsumerCalls;
-use IdemExamples qw(example);
+use IdemPortable;
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -102,7 +102,7 @@ my $owner_calls = join "\n", map { "BEGIN; $_ SET CONSTRAINTS ALL IMMEDIATE; ROL
   q{SELECT idem_set_min_retention('20 days');}, q{SELECT idem_fail('new', 'mine', 'down', 'x');};
 my $all_calls = join "\n", $owner_calls,
   map { 'BEGIN; SET ROLE app; ' . ($_->{before} // '') . " $_->{sql} SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK;" } @consumer_calls;
-my $planted = example('docs/operations/security.md', 'planted');
+my $planted = slurp_file(IdemPortable::path('examples/sql/foreign_code.sql'));
 
 sub claims_go_on
 {
