@@ -227,6 +227,7 @@ def test_refusals(world):
                         ("bootstrap.servers", ""), ("fetch.misspelled", 1)]:
         world.require_failure({name: value}, name)
     world.require_failure({"auto.offset.reset": "error"}, "offset")
-    world.database.execute("UPDATE pg_extension SET extversion = '1.15' WHERE extname = 'idem_inbox'")
+    world.database.execute(
+        "UPDATE pg_extension SET extversion = '1.15' WHERE extname = 'idem_inbox'")
     world.database.execute("CREATE OR REPLACE FUNCTION idem_version() RETURNS text RETURN '1.15.0'")
     world.require_failure({}, "needs 1.16 or later")
