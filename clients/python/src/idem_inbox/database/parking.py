@@ -33,16 +33,13 @@ class Parking:
         self._statement = statement
 
     async def park(self, message: Message, reason: str, is_mismatch: bool,
-                   order_key: str | None = None) -> bool:
-        """Returns whether it could be parked under its own id."""
+                   order_key: str | None = None) -> None:
         check_payload(body := bytes_of(message.body))
         if is_mismatch:
             await self._statement(self._consumer.sql.dead, key_of(message), self._consumer.name,
                                   reason, body)
         elif not await self._park_if_new(message, reason, body, order_key):
             await self.park_as_substitute(message.id, reason, body)
-            return False
-        return True
 
     async def park_as_substitute(self, own_id: object, reason: str, body: bytes | None) -> None:
         check_payload(body)
@@ -65,11 +62,11 @@ class Parking:
         check_payload(body)
         await self._statement(sql.dead, *letter, reason, bytes_of(envelope.message.body))
 
-    async def park_again(self, letter: Message, reason: str) -> list[Result]:
+    async def park_again(self, letter: Message, reason: str) -> Result:
         await self._statement(self._consumer.sql.fail_again, letter.id, self._consumer.name,
                               reason, False)
-        return [Result("dead", error=InvalidMessage(
-            "the letter lacks its own id or its body; publish the message again"))]
+        return Result("dead", error=InvalidMessage(
+            "the letter lacks its own id or its body; publish the message again"))
 
     async def _park_if_new(self, message: Message, reason: str, body: bytes | None,
                            order_key: str | None) -> bool:

@@ -1,7 +1,5 @@
 """The asyncio interface. Its methods are those of SyncBase."""
-import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
-from contextlib import asynccontextmanager
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any
 
 from ..database.interface import Db, Tx
@@ -9,17 +7,6 @@ from ..messages.types import Body, Message, Position, Result
 from ..runtime.tasks import TaskRuntime
 from .calls import Core
 from .options import M
-from .outbox import Within
-
-
-async def _within(seconds: float, call: Callable[[], Awaitable[object]]) -> None:
-    try:
-        async with asyncio.timeout(seconds) as timeout:
-            await call()
-    except TimeoutError:
-        if timeout.expired():
-            raise TimeoutError(f"no confirmation within {seconds:g} seconds") from None
-        raise
 
 
 class AsyncBase(Core[Db, Tx]):
@@ -58,23 +45,3 @@ class AsyncBase(Core[Db, Tx]):
     async def send(self, tx: Tx, cause: Message | Position, destination: str, body: Body,
                    headers: Mapping[str, object] | None = None) -> str:
         return await self._outbox.send(tx, cause, destination, body, headers)
-
-    def _publish_limit(self, is_requested: bool) -> Within:
-        return _within
-
-    @asynccontextmanager
-    async def _repeating(self, seconds: float,
-                         job: Callable[[], Awaitable[None]]) -> AsyncIterator[None]:
-        # Not cancelled, which could leave a shared connection in a transaction.
-        stop = asyncio.get_running_loop().create_future()
-
-        async def repeat() -> None:
-            while not (await asyncio.wait([stop], timeout=seconds))[0]:
-                await job()
-
-        task = asyncio.create_task(repeat())
-        try:
-            yield
-        finally:
-            stop.set_result(None)
-            await task

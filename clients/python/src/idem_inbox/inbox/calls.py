@@ -5,16 +5,14 @@ from functools import cached_property, partial
 from typing import Literal
 
 from ..database.interface import Db, Rows, Tx
-from ..database.parking import new_substitute_id
 from ..database.statements import interval
 from ..messages.envelope import Envelope
 from ..messages.error_text import describe
-from ..messages.errors import NO_COMMIT, RetryLater, UsageError, raise_if_no_verdict
-from ..messages.events import Event
+from ..messages.errors import RetryLater, UsageError, raise_if_no_verdict
 from ..messages.handling import any_running_handler
 from ..messages.log import log, log_result, remedy
-from ..messages.types import Call, Message, Position, Result, key_of, label_of
-from ..runner.letter_store import BUSY_SECONDS
+from ..messages.types import Call, Message, Position, Result, label_of
+from ..runner.retries import Retries
 from . import memory
 from .chore import Chore
 from .options import LONGEST_PAUSE
@@ -26,7 +24,7 @@ Operation = Literal["process", "act", "retry"]
 RETRY_LIMIT = 100
 RETRY_SECONDS = 5  # of run_due(), which keeps the consumer from its broker meanwhile
 SWEEP_AFTER = 60
-LEASE_SECONDS = 60  # after which a try that has not ended may have killed its process
+LEASE_SECONDS = 60
 
 
 class Core(SideEffects[Db, Tx]):
@@ -84,27 +82,28 @@ class Core(SideEffects[Db, Tx]):
         """seconds: when to take no more letters, and how long to wait for a letter's holder."""
         if not callable(handler):
             raise UsageError("the handler must be callable")
-        processed, started = 0, time.monotonic()
+        rounds: list[Round] = []  # those that have committed
+        started = time.monotonic()
         max_wait = self._max_wait or (None if seconds is None else interval(seconds))
+        retries = Retries(self._letters, self._log, LEASE_SECONDS,
+                          partial(self._retry_letter, max_wait, handler, rounds),
+                          self._observed_retry)
         # One at a time: taking counts an attempt, and a letter may be slow or end the process.
         for _ in range(limit):
-            letters = await self._letters.take(1, LEASE_SECONDS, most_unreported=1)
-            if not letters:
+            if not await retries.run_pass(1, may_risk=True) or (
+                    seconds is not None and time.monotonic() >= started + seconds):
                 break
-            [letter] = letters
-            envelope, done = self._letters.begin_try(letter), Round()
-            [result] = await self._observed(
-                "retry", [envelope.message], self._retry_letter(envelope, max_wait, handler, done)
-                if letter.can_be_retried
-                else self._parking.park_again(envelope.message, letter.reason))
-            processed += result.verdict != "dead" and done.outcomes == ["claimed"]
-            if seconds is not None and time.monotonic() >= started + seconds:
-                break
-        return processed
+        return sum(done.outcomes == ["claimed"] for done in rounds)
 
-    async def _retry_letter(self, envelope: Envelope, max_wait: str | None,
-                            handler: Callable[[Tx, Message], object], done: Round) -> list[Result]:
-        message = envelope.open()
+    async def _observed_retry(self, message: Message, work: Awaitable[Result]) -> Result:
+        async def as_list() -> list[Result]:
+            return [await work]
+
+        return (await self._observed("retry", [message], as_list()))[0]
+
+    async def _retry_letter(self, max_wait: str | None, handler: Callable[[Tx, Message], object],
+                            rounds: list[Round], envelope: Envelope) -> Result:
+        message, done = envelope.open(), Round()
 
         def claim(tx: Tx) -> Awaitable[Rows]:
             return self._tx.query(tx, self._sql.claim_retry, message.id, self._consumer, max_wait)
@@ -113,12 +112,10 @@ class Core(SideEffects[Db, Tx]):
             await self._tx.commit(partial(self._work, claim, [message], handler, done), done.late)
         except Exception as error:
             raise_if_no_verdict(error)
-            if await self._letters.fail(envelope, error, new_substitute_id()) is Event.HALF_DONE:
-                raise UsageError(NO_COMMIT) from error
-            return [Result("dead", error=error)]
-        if done.outcomes == ["busy"]:
-            await self._letters.postpone(key_of(message), BUSY_SECONDS)
-        return await self._settle([message], done)
+            await self._fail(envelope, error)
+            return Result("dead", error=error)
+        rounds.append(done)
+        return (await self._settle([message], done))[0]
 
     @cached_property
     def _chores(self) -> tuple[Chore, Chore]:

@@ -1,7 +1,7 @@
 """An inbox's options, and the parts that it builds from them."""
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import Generic, Literal, TypeVar
 
 from ..database.consumer import Consumer
@@ -14,7 +14,7 @@ from ..messages.events import CauseLog
 from ..messages.types import Call, Message, Outgoing, Position
 from ..runner.letter_store import LetterStore
 from ..runtime.interface import Runtime
-from .outbox import Outbox, Within
+from .outbox import Outbox
 from .transactions import InboxTransactions
 
 M = TypeVar("M", bound=Message | Position)
@@ -75,19 +75,14 @@ class Base(ABC, Generic[Db, Tx]):
         self._observe = observe
         self._tx = InboxTransactions(named, adapter, self._runtime, ForkWatch(database),
                                      TO_SEND if publish else TO_CONSUME)
-        self._letters = LetterStore(named, self._tx, CauseLog(consumer))
+        self._log = CauseLog(consumer)
+        self._letters = LetterStore(named, self._tx, self._log)
         self._parking = self._letters.parking
-        self._outbox = Outbox(named, self._tx, self._runtime, publish,
-                              30 if publish_timeout is None else publish_timeout,
-                              self._publish_limit(is_requested=publish_timeout is not None))
+        self._outbox = Outbox(named, self._tx, self._runtime, publish, publish_timeout)
 
     @abstractmethod
     def _adapt(self, database: Db) -> Adapter:
         """Raises UsageError for a database of the wrong kind."""
 
-    @abstractmethod
-    def _publish_limit(self, is_requested: bool) -> Within: ...
-
-    @abstractmethod
-    def _repeating(self, seconds: float,
-                   job: Callable[[], Awaitable[None]]) -> AbstractAsyncContextManager[None]: ...
+    def _end_thread(self) -> None:  # noqa: B027
+        """For drivers with a connection per thread."""

@@ -1,42 +1,95 @@
 """An Inbox's outbox. It publishes in the caller's thread or task, one message at a time."""
 import time
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
 from ..database.consumer import Consumer
 from ..database.interface import Rows
-from ..database.time_limits import current_job
-from ..messages.errors import UsageError, raise_if_no_verdict
+from ..database.time_limits import Job, current_job
+from ..messages.errors import RunnerStopped, UsageError, raise_if_no_verdict
+from ..messages.events import CauseLog
 from ..messages.headers import encode_outgoing
-from ..messages.log import log
 from ..messages.types import Body, Message, Outgoing, Position, Result, bytes_of, key_of, retry
 from ..outbox.concurrency import LARGEST_TAKE, MOST_BYTES
 from ..outbox.destinations import check_timeout, require_confirmation
 from ..outbox.failures import failure_of
 from ..outbox.handler_outbox import DELETE_EVERY
-from ..outbox.leases import Lease, LeaseStore, Round, Take
+from ..outbox.leases import Lease, Take
 from ..outbox.sending import store_outgoing
 from ..outbox.stored_form import is_effect, to_outgoing
+from ..outbox.sweeper import Deliver, Sweeper
 from ..runtime.interface import Runtime
 from .transactions import InboxTransactions
 
-# Runs a publish, and raises TimeoutError after that many seconds.
-Within = Callable[[float, Callable[[], Awaitable[object]]], Awaitable[object]]
-
 FIRST_TAKE = 10
+PUBLISH_SECONDS = 30
+
+
+class Sweep(Sweeper):
+    """One call of sweep(). Its calls run between the rounds, so no lease is renewed."""
+
+    def __init__(self, sender: Consumer, database: InboxTransactions, publish: Deliver,
+                 older_than: float, timeout: float) -> None:
+        super().__init__(sender, database, CauseLog(sender.name), older_than=older_than,
+                         lease=2 * timeout + DELETE_EVERY)
+        self._publish = publish
+        self._give_up_at = time.monotonic() + timeout
+        self._errors: dict[str, Exception] = {}  # by outgoing message
+        self._published, self._wanted = 0, FIRST_TAKE
+
+    async def run(self) -> int:
+        try:
+            await self._run_round(may_take=True)
+            while self._held:
+                await self._run_round(may_take=True)
+        except Exception:
+            if self._held:  # the error is a call's, and the calls before it have to be recorded
+                await self._run_round(may_take=False)
+            raise
+        finally:
+            self._log.flush(everything=True)
+        if self._errors:
+            raise next(iter(self._errors.values()))
+        return self._published
+
+    def _reserve(self) -> list[Take]:
+        count, self._wanted = self._wanted, 0
+        return [Take(None, min(max(count, FIRST_TAKE), LARGEST_TAKE), MOST_BYTES)] if count else []
+
+    async def _start(self, take: Take, leases: list[Lease]) -> None:
+        record_at = time.monotonic() + DELETE_EVERY
+        try:
+            for lease in leases:
+                if lease.id not in self._errors:
+                    await self._try(lease, self._publish)
+                    if lease.error:
+                        raise_if_no_verdict(lease.error)
+                    if time.monotonic() >= record_at:
+                        break
+        finally:
+            for lease in leases:
+                self._end(lease, RunnerStopped())  # which gives back those that were not tried
+
+    def _release(self, lease: Lease) -> None:
+        if lease.failure:
+            self._errors[lease.id] = lease.failure
+        self._published += not lease.error
+        # Failed messages become due again, so a sweep during an outage has to be ended.
+        if not lease.error or (lease.failure and time.monotonic() < self._give_up_at):
+            self._wanted += 2
 
 
 class Outbox:
     def __init__(self, consumer: Consumer, database: InboxTransactions, runtime: Runtime,
-                 publish: Callable[[Outgoing], object] | None, timeout: float,
-                 within: Within) -> None:
-        check_timeout(timeout)
+                 publish: Callable[[Outgoing], object] | None, timeout: float | None) -> None:
+        self._timeout = PUBLISH_SECONDS if timeout is None else timeout
+        check_timeout(self._timeout)
         self._consumer = consumer
         self._database = database
         self._runtime = runtime
         self.publish = publish
-        self._timeout = timeout
-        self._within = within
+        # Only a second thread can be abandoned, and many broker clients allow none.
+        self._enforces_timeout = runtime.is_async or timeout is not None
 
     async def send(self, tx: object, cause: Message | Position, destination: str, body: Body,
                    headers: Mapping[str, object] | None) -> str:
@@ -109,51 +162,24 @@ class Outbox:
         assert self.publish
         require_confirmation(await self._runtime.call(self.publish, outgoing))
 
+    async def _publish_in_time(self, outgoing: Outgoing) -> None:
+        job, ended = Job(), self._runtime.signal()
+
+        async def run() -> bool:
+            await job.run(partial(self._publish_one, outgoing))
+            return False  # so that no idle thread stays behind
+
+        cancel = self._runtime.launch(run, ended, is_transaction=False)
+        try:
+            await ended.wait(self._timeout)
+        finally:
+            if cancel:
+                cancel()
+        if job.error or not job.is_done:
+            raise job.error or TimeoutError(f"no confirmation within {self._timeout:g} seconds")
+
     async def sweep(self, older_than: float) -> int:
-        """Runs the dispatcher's rounds until nothing is due. No lease is renewed meanwhile."""
         if self.publish is None:
             raise UsageError("the inbox has no publish callback")
-        store = LeaseStore(self._consumer, self._database, older_than,
-                           2 * self._timeout + DELETE_EVERY, effects=[], destinations=None)
-        asked = Round(takes=[Take(None, FIRST_TAKE, MOST_BYTES)])
-        errors: dict[str, Exception] = {}  # by outgoing message
-        published, give_up_at = 0, time.monotonic() + self._timeout
-        while leases := (await store.exchange(asked)).taken.get(None):
-            asked = Round()
-            try:
-                await self._publish_leases(leases, asked, errors)
-            except Exception:
-                await store.exchange(asked)
-                raise
-            published += len(asked.confirmed)
-            # Failed messages become due again, so a sweep during an outage has to be ended.
-            if asked.confirmed or (asked.failed and time.monotonic() < give_up_at):
-                count = 2 * (len(asked.confirmed) + len(asked.failed))
-                asked.takes = [Take(None, min(max(count, FIRST_TAKE), LARGEST_TAKE), MOST_BYTES)]
-            del leases  # or two batches would be in memory
-        if errors:
-            raise next(iter(errors.values()))
-        return published
-
-    async def _publish_leases(self, leases: list[Lease], asked: Round,
-                              errors: dict[str, Exception]) -> None:
-        """Notes each outcome in the round, which gives back the leases that were not tried."""
-        record_at = time.monotonic() + DELETE_EVERY
-        asked.given_back = list(leases)
-        for lease in leases:
-            if lease.id in errors:
-                continue
-            outgoing = to_outgoing(lease.id, lease.destination, lease.body, lease.headers)
-            try:
-                await self._within(self._timeout, partial(self._publish_one, outgoing))
-                asked.confirmed.append(lease.id)
-            except Exception as error:
-                raise_if_no_verdict(error)
-                errors[lease.id] = error
-                asked.failed.append((lease, failure := failure_of(error, lease.failures + 1)))
-                if not failure.retry:
-                    log.error("consumer %a, message %.200a: an outgoing message was parked",
-                              self._consumer.name, lease.message_id, exc_info=error)
-            asked.given_back.remove(lease)
-            if time.monotonic() >= record_at:
-                return
+        publish = self._publish_in_time if self._enforces_timeout else self._publish_one
+        return await Sweep(self._consumer, self._database, publish, older_than, self._timeout).run()

@@ -1,6 +1,7 @@
 """Performs side effects outside the database, in two phases."""
 import inspect
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 
 from ..database.interface import Db, Tx, has_handler
 from ..database.statements import interval
@@ -49,12 +50,6 @@ class SideEffects(Processing[Db, Tx]):
             return [await self._dead(message, error, two_phase=True) if invalid else retry(error)]
         done, value = Round(), None
 
-        async def renew() -> None:
-            try:
-                await self._tx.statement(self._sql.extend, *key, interval(lease), attempt)
-            except Exception as error:
-                log.warning("could not renew the lease of message %r: %r", key[0], error)
-
         async def complete(tx: Tx) -> None:
             if (await self._tx.query(tx, self._sql.complete, *key, attempt))[0][0] and on_done:
                 has_handler.set(True)
@@ -69,7 +64,7 @@ class SideEffects(Processing[Db, Tx]):
                 outcome = "in_progress"
             if attempt is not None:
                 failure = None
-                async with self._repeating(lease / 3, renew):
+                async with self._renewing(key, lease, attempt):
                     if not (interrupted and await self._ask(was_done, message)):
                         failure = self._last_failure(message, attempt) if interrupted else None
                         if failure is None:
@@ -82,6 +77,34 @@ class SideEffects(Processing[Db, Tx]):
             return [retry(error)]  # the attempt stays open until its lease ends
         done.outcomes, done.values = [outcome], [value]
         return await self._settle([message], done, two_phase=True)
+
+    @asynccontextmanager
+    async def _renewing(self, key: tuple[str, str], lease: float,
+                        attempt: int) -> AsyncIterator[None]:
+        """Never cancels a renewal, which could leave a shared connection in a transaction."""
+        woken, ended, is_over = self._runtime.signal(), self._runtime.signal(), False
+
+        async def renew() -> bool:
+            try:
+                await woken.wait(lease / 3)
+                while not is_over:
+                    try:
+                        await self._tx.statement(self._sql.extend, *key, interval(lease), attempt)
+                    except Exception as error:
+                        log.warning("could not renew the lease of message %r: %r", key[0], error)
+                    await woken.wait(lease / 3)
+                self._end_thread()
+            finally:
+                ended.set()
+            return False  # so that no idle thread stays behind
+
+        self._runtime.launch(renew, ended, is_transaction=False)
+        try:
+            yield
+        finally:
+            is_over = True
+            woken.set()
+            await ended.wait(None)
 
     async def _begin_attempt(self, message: Message, lease: float) -> tuple[str, int | None]:
         key, handling = (key_of(message), self._consumer), any_running_handler()

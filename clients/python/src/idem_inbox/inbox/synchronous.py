@@ -1,8 +1,5 @@
 """The synchronous interface."""
-import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
-from concurrent.futures import Future, wait
-from contextlib import asynccontextmanager
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from ..database.interface import Db, Tx
@@ -10,22 +7,6 @@ from ..messages.types import Body, Message, Position, Result
 from ..runtime.threads import ThreadRuntime, run_blocking
 from .calls import Core
 from .options import M
-from .outbox import Within
-
-
-async def _within(seconds: float, call: Callable[[], Awaitable[object]]) -> None:
-    outcome: Future[object] = Future()
-
-    def run() -> None:
-        try:
-            outcome.set_result(run_blocking(call()))
-        except BaseException as error:
-            outcome.set_exception(error)
-
-    threading.Thread(target=run, name="idem_inbox publish", daemon=True).start()
-    if wait([outcome], seconds).not_done:
-        raise TimeoutError(f"no confirmation within {seconds:g} seconds")
-    outcome.result()
 
 
 class SyncBase(Core[Db, Tx]):
@@ -108,28 +89,3 @@ class SyncBase(Core[Db, Tx]):
         Django's TestCase never commits, so test the publishing in a TransactionTestCase.
         """
         return run_blocking(self._outbox.send(tx, cause, destination, body, headers))
-
-    def _publish_limit(self, is_requested: bool) -> Within:
-        # Only a second thread can be abandoned, and many broker clients allow none.
-        return _within if is_requested else lambda _seconds, call: call()
-
-    def _end_thread(self) -> None:
-        """For drivers with a connection per thread."""
-
-    @asynccontextmanager
-    async def _repeating(self, seconds: float,
-                         job: Callable[[], Awaitable[None]]) -> AsyncIterator[None]:
-        stop = threading.Event()
-
-        def repeat() -> None:
-            while not stop.wait(seconds):
-                run_blocking(job())
-            self._end_thread()
-
-        thread = threading.Thread(target=repeat, name="idem_inbox lease", daemon=True)
-        thread.start()
-        try:
-            yield
-        finally:
-            stop.set()
-            thread.join()

@@ -43,7 +43,7 @@ class Envelope:
     """A message in its stored form, from which each try gets an equal copy."""
 
     message: Message  # for its id and its fingerprint
-    body: bytes
+    body: bytes | None  # an Inbox stores a message without one so that it is never retried
     headers: str | None
     try_number: int = 1
     is_letter: bool = False  # taken from the database, and not delivered by the broker

@@ -1,4 +1,4 @@
-"""Takes the letters that are due, and tries each in a slot."""
+"""Schedules a runner's passes over the letters that are due, and gives each try a slot."""
 import math
 import time
 from collections.abc import Callable
@@ -17,6 +17,7 @@ from ..order.pacing import Pacing
 from ..runtime.deadlines import Deadlines
 from ..runtime.interface import Activities, Runtime
 from .letter_store import Letter, LetterStore
+from .retries import Retries
 from .slots import Slots
 from .substitutes import Substitutes
 from .tries import Tries
@@ -28,22 +29,25 @@ HEAD_START_SECONDS = 3
 TAKE_SECONDS = 1
 
 
-class RetryLoop:
+def _is_substitute(letter: Letter) -> bool:
+    return letter.message_id.startswith(SUBSTITUTE)
+
+
+class RetryLoop(Retries):
     def __init__(self, runtime: Runtime, transactions: Transactions, slots: Slots,
                  letters: LetterStore, tries: Tries, catch_up: CatchUp, pacing: Pacing,
                  substitutes: Substitutes, activities: Activities, deadlines: Deadlines,
                  longest_try: Callable[[], float], log: CauseLog) -> None:
+        super().__init__(letters, log, transactions.lease, tries.run,
+                         partial(tries.observed, "retry"))
         self._transactions = transactions
         self._slots = slots
-        self._letters = letters
-        self._tries = tries
         self._catch_up = catch_up
         self._pacing = pacing
         self._substitutes = substitutes
         self._activities = activities
         self._deadlines = deadlines
         self._longest_try = longest_try
-        self._log = log
         self._woken = runtime.signal()
         self._running: set[int] = set()  # by id(), since a letter can be taken again meanwhile
         self._runs_unreported = False
@@ -64,42 +68,38 @@ class RetryLoop:
             if self._has_time():
                 if not (count := await self._slots.reserve()):
                     return
-                has_taken = await self._fill_slots(count, time.monotonic() >= head_start_ends)
+                # One at a time, so that a crash does not take the same neighbors with it again.
+                may_risk = time.monotonic() >= head_start_ends and not self._runs_unreported
+                last_begin = self._deadlines.latest() - self.longest_work() + TAKE_SECONDS
+                has_taken = await self.run_pass(count, may_risk, last_begin)
             if not has_taken:
                 await self._woken.wait(poll_seconds)
 
     def _has_time(self) -> bool:
         return self._deadlines.allow(self.longest_work())
 
-    async def _fill_slots(self, count: int, may_risk: bool) -> bool:
-        """Takes letters for the reserved slots. Returns whether there were any."""
-        last_begin = self._deadlines.latest() - self.longest_work()
-        letters = await self._take(count, may_risk) if time.monotonic() < last_begin else []
+    async def _take(self, count: int, may_risk: bool) -> list[Letter]:
+        """Frees the reserved slots that it cannot fill."""
+        letters = await self._poll(count, may_risk) if self._has_time() else []
         self._slots.end_take(count - len(letters))
         self._running.update(map(id, letters))
-        substitutes = []
-        for letter in letters:
-            if not letter.was_reported:
-                self._runs_unreported = True
-            run = partial(self._run_in_slot, letter, last_begin + TAKE_SECONDS)
-            if letter.message_id.startswith(SUBSTITUTE):
-                substitutes.append(run)
-            else:
-                self._activities.spawn(run)
-        for run in substitutes:  # one after another, so that they keep their order
-            await run()
-        return bool(letters)
+        if not all(letter.was_reported for letter in letters):
+            self._runs_unreported = True
+        return sorted(letters, key=_is_substitute)
 
-    async def _take(self, count: int, may_risk: bool) -> list[Letter]:
+    async def _start(self, letter: Letter, last_begin: float) -> None:
+        if _is_substitute(letter):  # last and one after another, so that they keep their order
+            await self._run_in_slot(letter, last_begin)
+        else:
+            self._activities.spawn(partial(self._run_in_slot, letter, last_begin))
+
+    async def _poll(self, count: int, may_risk: bool) -> list[Letter]:
         began, was_idle = time.monotonic(), not self._running
-        # One at a time, so that a crash does not take the same neighbors with it again.
-        most_unreported = int(may_risk and not self._runs_unreported)
         self._catch_up.begin_take()
         with self._log.catching(Event.WAITING_FOR_DATABASE):
             try:
                 with self._transactions.outages.polling(self), tracing.unsampled():
-                    letters = await self._letters.take(count, self._transactions.lease,
-                                                       most_unreported)
+                    letters = await super()._take(count, may_risk)
             except Exception as error:
                 if sqlstate(error) in UNAVAILABLE:  # claims may still work
                     self._catch_up.give_up(UNKEYED)
@@ -120,10 +120,7 @@ class RetryLoop:
                 if time.monotonic() > last_begin:  # the take was slow
                     await self._give_back(letter)
                     return
-                envelope = self._letters.begin_try(letter, last_begin)
-                result = await self._tries.observed("retry", envelope.message,
-                                                    self._retry(letter, envelope))
-                succeeded = result.verdict == "ack"
+                succeeded = (await self._try(letter, last_begin)).verdict == "ack"
         finally:
             if end_try:
                 end_try(succeeded)
@@ -142,14 +139,15 @@ class RetryLoop:
             await self._letters.postpone(letter.message_id, 0)
 
     async def _retry(self, letter: Letter, envelope: Envelope) -> Result:
-        if not letter.can_be_retried:
-            if moved := await self._substitutes.move_to_real_id(letter, envelope.waits_until):
-                return moved
-            [result] = await self._letters.parking.park_again(envelope.message, letter.reason)
-            self._log.report(Event.PARKED_AGAIN, result.error, envelope.message)
-            return result
         try:
-            return await self._tries.run(envelope)
+            return await super()._retry(letter, envelope)
         except (RunnerStopped, DatabaseUnavailable):  # the next runner need not wait for the lease
             await self._give_back(letter)
             raise
+
+    async def _park_again(self, letter: Letter, envelope: Envelope) -> Result:
+        if moved := await self._substitutes.move_to_real_id(letter, envelope.waits_until):
+            return moved
+        result = await super()._park_again(letter, envelope)
+        self._log.report(Event.PARKED_AGAIN, result.error, envelope.message)
+        return result

@@ -21,7 +21,7 @@ from ..order.lanes import InTurn, PublishingOrder
 from ..outbox.handler_outbox import HandlerOutbox
 from ..runtime.interface import Runtime
 from .handler import Handler
-from .letter_store import BUSY_SECONDS, LetterStore
+from .letter_store import LetterStore
 
 EXPECTED = {*ACKS, "mismatch", "out_of_order"}  # outcomes of any claim
 
@@ -95,7 +95,6 @@ class Tries:
         if error or done.outcome == "mismatch":
             return await self.fail(envelope, error)
         if done.outcome == "busy":
-            await self._letters.postpone(key_of(envelope.message), BUSY_SECONDS)
             return Result("retry", "busy")
         if done.job.has_sent_keyed:
             self._outbox.wake_dispatcher()
