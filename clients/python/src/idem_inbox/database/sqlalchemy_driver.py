@@ -48,7 +48,9 @@ class SessionLoan(Loan):
     """An engine may get its connections from psycopg's pool, with close_returns=True.
 
     SQLAlchemy's close() then gives a connection back to be lent again, so this closes it first.
-    But close() does nothing to a closed connection, so this also has to give that back.
+    Since psycopg 3.3, close() does nothing to a closed connection, so this has to give that back.
+    With an older psycopg, the pool's own subclass gives it back, and a second return would make the
+    pool grow.
     """
 
     def __init__(self, session: object, wrapper: Any, runtime: Runtime) -> None:
@@ -76,7 +78,9 @@ class SessionLoan(Loan):
         record.invalidate()
 
     async def give_back_if_closed(self) -> None:
-        is_owed = self.lender and self.is_closed() and lending_pool(self.connection)
+        is_owed = (getattr(self.lender, "close_returns", False) and self.is_closed()
+                   and lending_pool(self.connection)
+                   and not type(self.connection).__module__.startswith("psycopg_pool"))
         if is_owed and self._giving_back.acquire(blocking=False):  # by the job or its time limit
             await self._runtime.result(self.lender.putconn(self.connection))
 
