@@ -21,6 +21,7 @@ if os.fork() == 0:
     except Exception as error:
         print(repr(error))
     os._exit(0)
+{parent}
 os.wait()
 {after}
 """
@@ -31,8 +32,8 @@ PROCESS_TWICE = "print([inbox.process(Message('m'), nothing).outcome for _ in ra
 
 @pytest.fixture
 def fork(inbox_database):
-    def run(before, child, after=""):
-        program = PROGRAM.format(before=before, child=child, after=after)
+    def run(before, child, after="", parent=""):
+        program = PROGRAM.format(before=before, child=child, after=after, parent=parent)
         return subprocess.run(
             [sys.executable, "-uc", program], capture_output=True, text=True, check=True,
             timeout=200, env=os.environ | {"PGDATABASE": inbox_database.info.dbname})
@@ -126,6 +127,21 @@ def test_a_connection_that_the_parent_has_used_is_refused(fork, database):
     done = fork(f"{USED[database]}\n{process('a')}", process("b"), f"{process('b')}; os._exit(0)")
     before, child, after = done.stdout.splitlines()
     assert (before, after) == ("claimed", "claimed")
+    assert child.startswith("UsageError") and "connect after the fork" in child
+
+
+CONNECT = {"connection": "pass", "pool": "database.wait()", "sqlalchemy": "engine.connect().close()",
+           "django": "import django.db; django.db.connection.connect()"}
+
+
+@pytest.mark.parametrize("database", USED)
+def test_a_connection_that_is_first_used_after_the_fork_serves_one_process(fork, database):
+    """Like the workers of a server that has loaded the application, neither knows of the other."""
+    done = fork(f"{USED[database]}\n{CONNECT[database]}\nused, tell = os.pipe()",
+                f"os.read(used, 1); {process('b')}",
+                parent=f"{process('a')}; os.write(tell, b'!')", after="os._exit(0)")
+    parent, child = done.stdout.splitlines()
+    assert parent == "claimed"
     assert child.startswith("UsageError") and "connect after the fork" in child
 
 
