@@ -38,7 +38,7 @@ def unsupported(caplog):
     def libraries():
         records = caplog.get_records("call")
         log_unsupported.cache_clear()
-        return [each.args[0] for each in records if each.funcName == "log_unsupported"]
+        return [each.library for each in records if each.funcName == "log_unsupported"]
 
     yield libraries
     if log_unsupported.cache_info().currsize:

@@ -6,7 +6,8 @@ import struct
 import pika
 import pytest
 
-from idem_inbox.rabbitmq import consume_async
+from callbacks import nothing
+from idem_inbox.rabbitmq import UsageError, consume_async
 from idem_inbox.sources.broker_connection import broker_parameters
 from servers import APP
 
@@ -73,10 +74,11 @@ def test_deep_headers_a_far_timestamp_and_a_body_of_many_frames(deliver):
 
 
 @pytest.mark.parametrize("hook", ["_on_data_available", "_process_frame"])
-def test_a_hook_that_is_not_called_is_reported(deliver, monkeypatch, unsupported, hook):
+def test_a_consumer_is_refused_if_pika_does_not_call_a_hook(amqp_url, world, monkeypatch, hook):
     monkeypatch.delattr(f"{HOOKS}.{hook}")
-    [message] = deliver(b"t\1")
-    assert (message.headers, unsupported()) == ({"h": True}, ["pika"])
+    consuming = consume_async(amqp_url, world.consumer, nothing, database=APP)
+    with pytest.raises(UsageError, match="install a version of pika"):
+        asyncio.run(asyncio.wait_for(consuming, 60))
 
 
 def test_the_limit_on_bodies_is_raised_to_the_brokers(monkeypatch):

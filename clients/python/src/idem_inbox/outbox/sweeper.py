@@ -43,7 +43,7 @@ class Sweeper(ABC):
         self._effects = list(effects)
         self.only_destinations: Sequence[str] | None = None  # for the relay command
         self._held: list[Lease] = []  # all that are not yet RECORDING
-        self._unrecorded: list[Lease] = []  # kept through an outage, so that it repeats nothing
+        self._unrecorded: list[Lease] = []  # kept through an outage, so nothing is repeated
 
     @abstractmethod
     def _reserve(self) -> list[Take]: ...

@@ -63,7 +63,6 @@ class Connection(Endpoint):
                                                 self._on_closed, asyncio.get_running_loop())
 
         await self.call(connect)
-        self.pika.check_hooks()
         self.pika.add_on_connection_blocked_callback(self._on_blocked)
         self.pika.add_on_connection_unblocked_callback(self._on_unblocked)
 

@@ -70,6 +70,7 @@ class QueueConsumer:
     async def _subscribe(self) -> Channel:
         self._connection, channel = Connection(), Channel()
         await self._connection.open(self._parameters)
+        self._connection.pika.check_hooks()
         await channel.open(self._connection)
         stay_subscribed_until_closed(channel.pika)
         # Twice the slots, so that a slot that becomes free need not wait for the broker.

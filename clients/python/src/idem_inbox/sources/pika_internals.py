@@ -4,7 +4,7 @@ from typing import Any
 import pika.spec
 from pika.adapters.asyncio_connection import AsyncioConnection
 
-from ..messages.log import log_unsupported
+from ..messages.log import unsupported
 from .amqp_headers import read_header_frame
 
 SIZE_FIELD = slice(3, 7)  # after a frame's type and channel
@@ -23,9 +23,9 @@ class HeaderReadingConnection(AsyncioConnection):
         super().__init__(*arguments)
 
     def check_hooks(self) -> None:
-        """For an open connection, whose handshake must have passed through both."""
+        """For a consumer's open connection, whose handshake must have passed through both."""
         if not (self.__has_seen_data and self.__has_seen_frames):
-            log_unsupported("pika", "a message with unusual headers can be altered or lost")
+            raise unsupported("pika", "a message with unusual headers could be altered or lost")
 
     def _on_data_available(self, data: bytes) -> None:
         self.__has_seen_data = True
