@@ -130,7 +130,7 @@ def test_a_connection_that_the_parent_has_used_is_refused(fork, database):
     assert child.startswith("UsageError") and "connect after the fork" in child
 
 
-CONNECT = {"connection": "pass", "pool": "database.wait()", "sqlalchemy": "engine.connect().close()",
+CONNECT = {"connection": "", "pool": "database.wait()", "sqlalchemy": "engine.connect().close()",
            "django": "import django.db; django.db.connection.connect()"}
 
 

@@ -57,6 +57,19 @@ def test_refused_messages_block_no_others(connection, world):
     assert unsent(world).count(("LookupError: no such topic",)) == 121
 
 
+def test_a_sweep_publishes_in_its_callers_thread_and_stops_at_a_mistake(connection, world):
+    def publish(_outgoing):
+        threads.append(threading.current_thread())
+        return len(threads) == 1  # False is no confirmation
+
+    threads = []
+    store(connection, world, [(Message(n), [("out", "")]) for n in range(4)])
+    with pytest.raises(UsageError, match="confirmation"):
+        sweep(connection, world, publish)
+    assert (threads, len(unsent(world))) == ([threading.current_thread()] * 2, 3)
+    assert sweep(connection, world, lambda _: None) >= 2  # the untried ones were given back
+
+
 def test_a_publish_that_hangs_times_out(call, driver, world):
     sender, released, published = driver.inbox(world.consumer), threading.Event(), []
 
