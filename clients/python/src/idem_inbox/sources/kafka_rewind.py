@@ -65,6 +65,7 @@ class RewindGuard:
             if not self._refuse_old_records:
                 log.warning("%s", problem)
                 return
-            problem += (f". {REMEDY}. If the consumer has never processed these records, turn the"
-                        " option refuse_old_records off")
+            problem += (f". {REMEDY}. If the consumer has never processed these records, let its"
+                        " role see that it is new with GRANT SELECT (name, created_at) ON"
+                        " idem_consumer, or turn the option refuse_old_records off")
         raise KafkaException(KafkaError(KafkaError._AUTO_OFFSET_RESET, problem))
