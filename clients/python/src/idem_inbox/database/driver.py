@@ -50,7 +50,7 @@ class Driver(ABC):
     may_have_hooks = True
 
     @abstractmethod
-    async def transact(self, work: Callable[[Loan], Awaitable[T]], late: list[Exception]) -> T:
+    def transact(self, work: Callable[[Loan], Awaitable[T]], late: list[Exception]) -> Awaitable[T]:
         """Lends a connection to work, which starts with begin(), and commits.
 
         Appends to late what an application's callback raises after the commit.

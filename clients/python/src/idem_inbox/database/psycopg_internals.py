@@ -40,10 +40,9 @@ def _for_libpq(sql: str, kinds: tuple[type, ...]) -> tuple[str, tuple[int, ...],
 class PipelinedTransaction:
     def __init__(self, connection: Any, sql: str, values: Sequence[str | bytes | None]) -> None:
         self._connection = connection
-        self._encoding = encoding = connection.info.encoding
         numbered, self._types, self._formats = _for_libpq(sql, tuple(map(type, values)))
-        self._query = numbered.encode(encoding)
-        self._values = [each.encode(encoding) if isinstance(each, str) else each for each in values]
+        self._query = self._encode(numbered)
+        self._values = [self._encode(each) if isinstance(each, str) else each for each in values]
         # Preparing is left to psycopg, because it deallocates all statements at a rollback.
         names = getattr(getattr(connection, "_prepared", None), "_names", {})
         self._name = names.get((self._query, self._types))
@@ -99,8 +98,7 @@ class PipelinedTransaction:
             raise
         if (status := row.status) not in (ExecStatus.TUPLES_OK, ExecStatus.COMMAND_OK):
             raise self._error(begun if status == ExecStatus.PIPELINE_ABORTED else row)
-        values = (row.get_value(0, column) for column in range(row.nfields))
-        return [[None if value is None else value.decode(self._encoding) for value in values]]
+        return [[self._decode(row.get_value(0, column)) for column in range(row.nfields)]]
 
     def _commit(self) -> Generator[Any, Any, None]:
         if self._connection._num_transactions != 1:
@@ -130,4 +128,12 @@ class PipelinedTransaction:
         return results
 
     def _error(self, result: Any) -> Exception:
-        return error_from_result(result, encoding=self._encoding)
+        return error_from_result(result, encoding=self._connection.info.encoding)
+
+    # Looking the encoding up is slow, and ASCII is the same in all of them.
+    def _encode(self, text: str) -> bytes:
+        return text.encode("ascii" if text.isascii() else self._connection.info.encoding)
+
+    def _decode(self, value: bytes | None) -> str | None:
+        return None if value is None else value.decode(
+            "ascii" if value.isascii() else self._connection.info.encoding)

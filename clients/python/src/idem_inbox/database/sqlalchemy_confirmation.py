@@ -24,11 +24,11 @@ def confirm(connection: Connection, receipt: Receipt) -> None:
         raise receipt.unconfirmed()
 
 
-def _has_committed(connection: Connection, transaction_id: str) -> bool:
+def _has_committed(connection: Connection, transaction_id: int) -> bool:
     adapted: Any = connection.connection.dbapi_connection
     if connection.dialect.driver == "asyncpg":
         # Only a statement without parameters is not prepared first, and it returns only its tag.
-        sql = f"SELECT WHERE ({HAS_COMMITTED % int(transaction_id)})"
+        sql = f"SELECT WHERE ({HAS_COMMITTED % transaction_id})"
         return bool(adapted.run_async(lambda driver: driver.execute(sql)) == "SELECT 1")
     with _without_begin(adapted, connection.dialect.driver), closing(adapted.cursor()) as cursor:
         cursor.execute(HAS_COMMITTED, (transaction_id,))

@@ -2,6 +2,7 @@
 from dataclasses import dataclass
 from functools import partial
 
+from ..database.confirmation import require_claim
 from ..database.conflicts import repeat_conflicts
 from ..database.consumer import Consumer
 from ..database.driver import Driver, Loan
@@ -10,7 +11,7 @@ from ..database.scope import query_in_claim_scope
 from ..database.time_limits import Job
 from ..messages import tracing
 from ..messages.envelope import Envelope
-from ..messages.errors import ENDED, InvalidMessage, TransactionEnded, classify
+from ..messages.errors import InvalidMessage, classify
 from ..messages.handling import Sent
 from ..messages.types import Outgoing, key_of
 from ..outbox.stored_form import to_outgoing
@@ -67,7 +68,5 @@ class SingleTry:
         if outcome == "claimed":
             self._has_claimed = True
             await self._handler.call(Job(), loan.tx, message, sent)
-            [[has_claim, _]] = await query_in_claim_scope(query, consumer.name, None, sql.finish)
-            if not has_claim:
-                raise TransactionEnded(ENDED)
+            require_claim(await query_in_claim_scope(query, consumer.name, None, sql.finish))
         return TryResult(outcome, [to_outgoing(*each) for each in sent])

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Literal
 
-from ..database.confirmation import transaction_id
+from ..database.confirmation import require_claim, transaction_id
 from ..database.consumer import Consumer
 from ..database.driver import Loan
 from ..database.parking import new_substitute_id
@@ -14,7 +14,7 @@ from ..database.time_limits import Job
 from ..database.transactions import Transactions
 from ..messages import tracing
 from ..messages.envelope import Envelope
-from ..messages.errors import ENDED, RunnerStopped, TransactionEnded, classify
+from ..messages.errors import RunnerStopped, classify
 from ..messages.events import CauseLog, Event
 from ..messages.types import ACKS, Call, Message, Result, key_of
 from ..order.lanes import InTurn, PublishingOrder
@@ -151,16 +151,12 @@ class Tries:
         if done.outcome == "duplicate":
             await self._letters.await_standby(loan.tx)
         if done.outcome != "claimed":
-            transaction_id.set("")
+            transaction_id.set(0)
             return
         done.job.check()
         done.value = await self._handler.call(done.job, loan.tx, message)
         done.job.check()
-        # This also fails after a swallowed error, where COMMIT would roll back silently.
-        [[has_claim, found]] = await self._transactions.query_as_consumer(loan.tx, sql.finish)
-        if not has_claim:
-            raise TransactionEnded(ENDED)
-        transaction_id.set(found)
+        require_claim(await self._transactions.query_as_consumer(loan.tx, sql.finish))
 
     async def fail(self, envelope: Envelope, error: Exception | None,
                    is_patient: bool = True) -> Result:
