@@ -14,11 +14,6 @@ from .interface import Rows
 SUBSTITUTE = "substitute:"
 
 
-def can_be_retried(message_id: str, body: bytes | None) -> bool:
-    """Under a substitute id, the inbox cannot tell whether the work was done before."""
-    return not (body is None or message_id.startswith(SUBSTITUTE))
-
-
 def new_substitute_id() -> str:
     return f"{SUBSTITUTE}{uuid4()}"
 

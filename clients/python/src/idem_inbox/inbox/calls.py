@@ -132,16 +132,12 @@ class Core(SideEffects[Db, Tx]):
 
     async def _do(self, chore: Chore, every: float, work: Callable[[], Awaitable[int]]) -> int:
         # Calls that overlap on one connection cannot both use it, which is no mistake.
-        overlaps = any(each.is_running for each in self._chores)
-        if (started := chore.start(every)) is None:
-            return 0
+        overlaps = any(each.runs for each in self._chores)
         try:
-            return await work()
+            return await chore.run(every, work)
         except Exception as error:
             if not (overlaps and isinstance(error, UsageError)):
                 raise_if_no_verdict(error)
             log.warning("consumer %a: %s failed, and will be repeated (%s)%s", self._consumer,
                         chore.name, describe(error), remedy(error), exc_info=error)
             return 0
-        finally:
-            chore.end(started)

@@ -1,6 +1,7 @@
 """Decides when run_due() sweeps or retries, which several threads or tasks may ask at once."""
 import threading
 import time
+from collections.abc import Awaitable, Callable
 
 from ..messages.log import log
 
@@ -15,33 +16,29 @@ class Chore:
         self.name = name
         self._consumer = consumer
         self._lock = threading.Lock()
-        self._runs: list[float] = []  # when each one started
+        self.runs: list[float] = []  # when each one started
         self._last = float("-inf")
 
-    @property
-    def is_running(self) -> bool:
-        return bool(self._runs)
-
-    def start(self, every: float) -> float | None:
-        """Returns what to pass to end(), or None if no run is due."""
+    async def run(self, every: float, work: Callable[[], Awaitable[int]]) -> int:
+        """Returns the work's count, or 0 if no run is due."""
         with self._lock:
             now = time.monotonic()
-            if now < self._last + (max(every, HUNG_SECONDS) if self._runs else every):
-                return None
+            if now < self._last + (max(every, HUNG_SECONDS) if self.runs else every):
+                return 0
             self._last = now
-            if self._runs:
+            if self.runs:
                 log.warning("consumer %a: %s has not ended after %.0f seconds; a handler or "
                             "publish may be hanging", self._consumer, self.name,
-                            now - self._runs[0])
-            if len(self._runs) == MOST_RUNS:
-                return None
-            self._runs.append(now)
-            return now
-
-    def end(self, started: float) -> None:
-        with self._lock:
-            self._runs.remove(started)
-            self._last = time.monotonic()
+                            now - self.runs[0])
+            if len(self.runs) == MOST_RUNS:
+                return 0
+            self.runs.append(now)
+        try:
+            return await work()
+        finally:
+            with self._lock:
+                self.runs.remove(now)
+                self._last = time.monotonic()
 
     def hurry(self) -> None:
         self._last = float("-inf")

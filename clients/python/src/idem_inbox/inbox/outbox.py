@@ -13,9 +13,8 @@ from ..messages.types import Body, Message, Outgoing, Position, Result, bytes_of
 from ..outbox.concurrency import LARGEST_TAKE, MOST_BYTES
 from ..outbox.destinations import check_timeout, require_confirmation
 from ..outbox.failures import failure_of
-from ..outbox.handler_outbox import DELETE_EVERY
 from ..outbox.leases import Lease, Take
-from ..outbox.sending import store_outgoing
+from ..outbox.sending import DELETE_EVERY, Confirmed, store_outgoing
 from ..outbox.stored_form import is_effect, to_outgoing
 from ..outbox.sweeper import Deliver, Sweeper
 from ..runtime.interface import Runtime
@@ -39,8 +38,7 @@ class Sweep(Sweeper):
 
     async def run(self) -> int:
         try:
-            await self._run_round(may_take=True)
-            while self._held:
+            while self._wanted or self._held:
                 await self._run_round(may_take=True)
         except Exception:
             if self._held:  # the error is a call's, and the calls before it have to be recorded
@@ -126,18 +124,8 @@ class Outbox:
 
     async def _publish_rows(self, rows: Rows, is_stream: bool, failures: dict[str, Result]) -> bool:
         """A failure, or the message of an effect, holds back the rest of its claim or stream."""
-        run, sql = self._database.statement, self._consumer.sql
-        confirmed: list[str] = []
-        deleted_at = time.monotonic()
+        confirmed = Confirmed(self._consumer, self._database)
         held: set[str] = set()
-
-        async def delete() -> None:
-            nonlocal deleted_at
-            if confirmed:
-                await run(sql.sent, list(confirmed))
-                confirmed.clear()
-            deleted_at = time.monotonic()
-
         for *columns, key in rows:
             outgoing = to_outgoing(*columns)
             if key in held or (is_stream and held) or is_effect(outgoing):
@@ -145,17 +133,17 @@ class Outbox:
                 continue
             try:
                 await self._publish_one(outgoing)
-                confirmed.append(outgoing.id)
+                confirmed.ids.append(outgoing.id)
             except Exception as error:
-                await delete()
+                await confirmed.delete()
                 raise_if_no_verdict(error)
                 held.add(key)
                 failure = failure_of(error)
-                await run(sql.unsent_fail, outgoing.id, failure.reason, failure.retry)
+                await self._database.statement(self._consumer.sql.unsent_fail, outgoing.id,
+                                               failure.reason, failure.retry)
                 failures[key] = Result("retry" if failure.retry else "ack", error=error)
-            if time.monotonic() > deleted_at + DELETE_EVERY:
-                await delete()
-        await delete()
+            await confirmed.delete(only_if_due=True)
+        await confirmed.delete()
         return not held
 
     async def _publish_one(self, outgoing: Outgoing) -> None:

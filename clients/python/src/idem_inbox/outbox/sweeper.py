@@ -41,7 +41,7 @@ class Sweeper(ABC):
         self._log = log
         self._older_than, self._lease = interval(older_than), interval(lease)
         self._effects = list(effects)
-        self.only_destinations: Sequence[str] | None = None  # for the relay command
+        self.only_destinations: list[str] | None = None  # for the relay command
         self._held: list[Lease] = []  # all that are not yet RECORDING
         self._unrecorded: list[Lease] = []  # kept through an outage, so nothing is repeated
 
@@ -122,6 +122,5 @@ class Sweeper(ABC):
                 lease.is_lost |= lease.id not in held
         if not asked.takes:
             return []
-        only = None if self.only_destinations is None else list(self.only_destinations)
         return await query(sql.unsent_lease, *map(list, zip(*asked.takes, strict=True)), name,
-                           self._older_than, self._lease, only, self._effects)
+                           self._older_than, self._lease, self.only_destinations, self._effects)

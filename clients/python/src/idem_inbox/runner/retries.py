@@ -51,7 +51,7 @@ class Retries:
         envelope = Envelope(message, bytes_of(message.body) or b"", letter.headers,
                             letter.failures + 1, is_letter=True, is_last=letter.is_last,
                             key=letter.key or None, waits_until=last_begin)
-        retry = self._retry if letter.can_be_retried else self._park_again
+        retry = self._park_again if letter.body is None or letter.is_substitute else self._retry
         return await self._observed(message, retry(letter, envelope))
 
     async def _retry(self, letter: Letter, envelope: Envelope) -> Result:

@@ -4,7 +4,6 @@ import time
 from collections.abc import Callable
 from functools import partial
 
-from ..database.parking import SUBSTITUTE
 from ..database.transactions import Transactions
 from ..messages import tracing
 from ..messages.envelope import Envelope
@@ -29,10 +28,6 @@ HEAD_START_SECONDS = 3
 TAKE_SECONDS = 1
 
 
-def _is_substitute(letter: Letter) -> bool:
-    return letter.message_id.startswith(SUBSTITUTE)
-
-
 class RetryLoop(Retries):
     def __init__(self, runtime: Runtime, transactions: Transactions, slots: Slots,
                  letters: LetterStore, tries: Tries, catch_up: CatchUp, pacing: Pacing,
@@ -47,7 +42,7 @@ class RetryLoop(Retries):
         self._substitutes = substitutes
         self._activities = activities
         self._deadlines = deadlines
-        self._longest_try = longest_try
+        self.longest_work = longest_try
         self._woken = runtime.signal()
         self._running: set[int] = set()  # by id(), since a letter can be taken again meanwhile
         self._runs_unreported = False
@@ -55,9 +50,6 @@ class RetryLoop(Retries):
 
     def wake(self) -> None:
         self._woken.set()
-
-    def longest_work(self) -> float:
-        return self._longest_try()
 
     async def run(self, poll_seconds: float) -> None:
         """Ends when the slots are closed, or when the time is up and its letters are done."""
@@ -85,10 +77,10 @@ class RetryLoop(Retries):
         self._running.update(map(id, letters))
         if not all(letter.was_reported for letter in letters):
             self._runs_unreported = True
-        return sorted(letters, key=_is_substitute)
+        return sorted(letters, key=lambda letter: letter.is_substitute)
 
     async def _start(self, letter: Letter, last_begin: float) -> None:
-        if _is_substitute(letter):  # last and one after another, so that they keep their order
+        if letter.is_substitute:  # last and one after another, so that they keep their order
             await self._run_in_slot(letter, last_begin)
         else:
             self._activities.spawn(partial(self._run_in_slot, letter, last_begin))
