@@ -174,10 +174,10 @@ CALLS = [
         "SELECT outcome FROM idem_claim_positions('s', "
         "ARRAY(SELECT generate_series(1::bigint, :count)), :c); SELECT idem_finish()",
     ),
-    # A call for each message of one transaction
+    # A call for each message of one transaction.  With larger inputs, 1.16 would take too long.
     Call(
         "idem_claim_position, for each",
-        (replace(IDS, parts=1000),),
+        (replace(IDS, parts=200),),
         "SELECT count(idem_claim_position('s', i, :c)) FROM generate_series(1, :count) i; "
         "SELECT idem_finish()",
     ),
@@ -188,7 +188,7 @@ CALLS = [
     ),
     Call(
         "idem_finish, with a result after each claim",
-        LISTS,
+        (replace(IDS, parts=10),),
         "SELECT count((idem_claim(id, :c), idem_finish('1'))) FROM unnest(:ids) id",
     ),
     Call("idem_replay", LISTS, "SELECT idem_replay(:c, :ids)", ALL_DEAD),
