@@ -124,7 +124,6 @@ internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerCo
         catch
         {
             context.ChangeTracker.Clear();      // later middleware must not save a failed request's changes
-            ContextPools.Withdraw(context, http.RequestServices);
             throw;
         }
     }

@@ -64,7 +64,7 @@ internal sealed class ContextDriver<TContext>(
         }
         catch
         {
-            ContextPools.Withdraw(context, scope.ServiceProvider);
+            ContextPools.Withdraw(context);
             throw;
         }
     }

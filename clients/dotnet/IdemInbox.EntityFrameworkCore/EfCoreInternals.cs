@@ -6,20 +6,31 @@ using Microsoft.Extensions.Logging;
 
 namespace IdemInbox;
 
-// EF Core refuses a second transaction before it calls any interceptor, and a context's services are
-// fixed when it is registered. So without UseIdemInboxSavepoints(), the only way to see
-// BeginTransaction() in time is to replace what DbContext.Database has cached in a private field.
+// The private fields of EF Core's transactions and of DbContext.Database.
 internal static partial class EfCoreInternals
 {
     private static readonly FieldInfo? Cached = typeof(DatabaseFacade)
         .GetFields(BindingFlags.Instance | BindingFlags.NonPublic)
         .FirstOrDefault(field => field.FieldType == typeof(IDatabaseFacadeDependencies));
 
+    private static readonly FieldInfo? IsOwned =
+        typeof(RelationalTransaction).GetField("_transactionOwned", BindingFlags.Instance | BindingFlags.NonPublic);
+
     private static bool hasWarned;
+
+    // EF Core then leaves Npgsql's transaction undisposed, like one that it has got from UseTransaction().
+    public static void Disown(IDbContextTransaction transaction)
+    {
+        if (transaction is RelationalTransaction)
+            IsOwned?.SetValue(transaction, false);
+    }
 
     public static IDatabaseFacadeDependencies DependenciesOf(DbContext context) =>
         ((IDatabaseFacadeDependenciesAccessor)context.Database).Dependencies;
 
+    // EF Core refuses a second transaction before it calls any interceptor, and a context's services are
+    // fixed when it is registered. So without UseIdemInboxSavepoints(), the only way to see
+    // BeginTransaction() in time is to replace what DbContext.Database has cached.
     public static void ReplaceDependencies(DbContext context, object dependencies)
     {
         Cached?.SetValue(context.Database, dependencies);

@@ -67,10 +67,18 @@ public static class InboxOfDbContext
         using var trace = InboxTrace.Start(claim);
         await using var transaction = await ContextTransaction.BeginAsync(context, cancellation);
         var outcome = await transaction.ClaimAsync(claim, cancellation);
-        if (outcome == Outcome.Claimed)
-            using (new ActGuard(claim, transaction.Connection))
-                await work(transaction);
-        await transaction.CommitAsync(cancellation);
+        try
+        {
+            if (outcome == Outcome.Claimed)
+                using (new ActGuard(claim, transaction.Connection))
+                    await work(transaction);
+            await transaction.CommitAsync(cancellation);
+        }
+        catch
+        {
+            ContextPools.Withdraw(context);
+            throw;
+        }
         return trace.Record(outcome);
     }
 

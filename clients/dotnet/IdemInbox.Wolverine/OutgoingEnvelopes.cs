@@ -56,8 +56,10 @@ internal sealed partial class OutgoingEnvelopes(MessageContext messages)
     public void RequireDurable()
     {
         if (messages.Outstanding.FirstOrDefault(envelope => MustBeStored(envelope) && !IsDurable(envelope)) is { } envelope)
-            throw Unstorable(envelope, messages.Storage is NullMessageStore
-                ? "Give Wolverine a message store in the claim's database." : "Call UseDurableOutbox() on that endpoint.");
+            throw Unstorable(envelope, !CanBeDurable(envelope)
+                ? "That endpoint has no durable mode, so send to it from the handler of a durable local queue."
+                : messages.Storage is NullMessageStore
+                    ? "Give Wolverine a message store in the claim's database." : "Call UseDurableOutbox() on that endpoint.");
     }
 
     public async Task BeforeCommitAsync(DbContext database, bool hasClaim)
@@ -73,18 +75,23 @@ internal sealed partial class OutgoingEnvelopes(MessageContext messages)
             throw Unstorable(envelope, $"Give Wolverine's message store and {database.GetType().Name} the same connection string.");
     }
 
-    // Returns the message's store if the context's transaction can write to it. A context that maps Wolverine's
-    // tables may reach the same database by another way, such as a pooler.
+    // Returns the message's store if the context's transaction can write to it.
     public async Task<IMessageStore?> StoreInAsync(DbContext database)
     {
         var store = messages.Storage is MultiTenantedMessageStore tenants ? await tenants.GetDatabaseAsync(messages.TenantId) : messages.Storage;
+        return IsReachable(store, database, messages.Runtime) ? store : null;
+    }
+
+    // A context that maps Wolverine's tables may reach the same database by another way, such as a pooler.
+    public static bool IsReachable(IMessageStore store, DbContext database, IWolverineRuntime runtime)
+    {
         if (WolverineInternals.DataSourceOf(store) is not { ConnectionString: var settings })
-            return null;
+            return false;
         var (theirs, ours) = (new NpgsqlConnectionStringBuilder(settings),
             new NpgsqlConnectionStringBuilder(database.Database.GetDbConnection().ConnectionString));
         return (theirs.Host, theirs.Port, theirs.Database, theirs.Username) == (ours.Host, ours.Port, ours.Database, ours.Username)
             || (theirs.Database == ours.Database && database.Model.FindAnnotation("WolverineEnabled") != null
-                && !messages.Runtime.Stores.HasAncillaryStoreFor(database.GetType())) ? store : null;
+                && !runtime.Stores.HasAncillaryStoreFor(database.GetType()));
     }
 
     // Outside an outbox, Wolverine would store each message again as it sends it, fail, and discard it.
@@ -101,10 +108,13 @@ internal sealed partial class OutgoingEnvelopes(MessageContext messages)
         $"The handler sends {envelope.MessageType} to {envelope.Destination}, which cannot be stored with the claim, " +
         $"so a crash could lose it. {remedy}");
 
-    // Whoever waits for a reply has a timeout. A transport that cannot be durable promises no delivery.
+    // Whoever waits for a reply has a timeout. SignalR's replies go to the listener's own address.
     private bool MustBeStored(Envelope envelope) =>
         !envelope.IsResponse && envelope.Destination != messages.Envelope?.ReplyUri && !SafeEndpoints.IsInProcess(envelope.Destination)
-        && messages.Runtime.Endpoints.GetOrBuildSendingAgent(envelope.Destination!).Endpoint.SupportsMode(EndpointMode.Durable);
+        && (envelope.Destination != messages.Envelope?.Destination || CanBeDurable(envelope));
+
+    private bool CanBeDurable(Envelope envelope) =>
+        messages.Runtime.Endpoints.GetOrBuildSendingAgent(envelope.Destination!).Endpoint.SupportsMode(EndpointMode.Durable);
 
     private bool IsDurable(Envelope envelope) =>
         messages.Storage is not NullMessageStore && messages.Runtime.Endpoints.GetOrBuildSendingAgent(envelope.Destination!).IsDurable;

@@ -35,6 +35,7 @@ internal sealed class SafeEndpoints : IEndpointPolicy
         if (!endpoint.IsListener)
             return;
         BusConsumers.Of(runtime.Services.GetRequiredService<IOptions<IdemInboxOptions>>().Value).Admit(endpoint.Uri);
+        SenderIds.RequireIn(endpoint, runtime);
         if (lacksStore && endpoint.Mode == EndpointMode.Durable)
             throw new InvalidOperationException(
                 $"The listener {endpoint.Uri} acknowledges a message before it is handled, so a crash loses messages that IdemInbox " +

@@ -6,25 +6,59 @@ using Wolverine.Runtime;
 
 namespace IdemInbox;
 
-// Wolverine gives each delivery from RabbitMQ a new id unless its sender's is a GUID. This keeps the sender's id in a
-// header, which survives the message store and a requeue. The package for RabbitMQ is optional, so members are found by name.
-internal static class SenderIds
+// Wolverine invents an id for a delivery that has no GUID, so its copies would not be recognized. Such a delivery
+// gets a substitute here instead, and a header with that substitute and the sender's id. The header survives
+// the message store and a requeue. The transports' packages are optional, so their members are found by name.
+internal sealed class SenderIds : IEnvelopeRule
 {
     private const string Header = "idem-inbox-id";
 
-    // Null if the message has none.
-    public static object? Of(Envelope envelope) => envelope.Headers.TryGetValue(Header, out var text)
-        ? (text != null && Sql.IsId(text) ? text : null)
-        : (envelope.Id == Guid.Empty ? null : envelope.Id);
+    // Null if the message has none. The header does not count if a serializer has since found an id
+    // in the body, or if it was copied from another message.
+    public static object? Of(Envelope envelope)
+    {
+        if (!envelope.Headers.TryGetValue(Header, out var text) || text?.Split(' ', 2) is not [var substitute, var sent]
+            || substitute != $"{envelope.Id}")
+            return envelope.Id == Guid.Empty ? null : envelope.Id;
+        return Sql.IsId(sent) ? sent : null;
+    }
 
-    // A mapper of the application's, or its own UseInterop(), replaces this.
+    // Before the application's configuration. A mapper of its own, or its UseInterop(), replaces this.
     public static void KeepIn(Endpoint endpoint)
     {
-        if (endpoint.GetType().Assembly.GetName().Name != "Wolverine.RabbitMQ")
+        if (PackageOf(endpoint) != "Wolverine.RabbitMQ")
             return;
         var customize = endpoint.GetType().GetMethod("customizeMapping", BindingFlags.Instance | BindingFlags.NonPublic)
             ?? throw new NotSupportedException("IdemInbox does not support this version of Wolverine. Use the one that it depends on.");
         customize.Invoke(endpoint, [(Action<object, IWolverineRuntime>)MapId]);
+    }
+
+    // After that configuration. Most mappers leave the id empty, and only a durable listener then invents one.
+    public static void RequireIn(Endpoint listener, IWolverineRuntime runtime)
+    {
+        // MQTT's mapper never leaves it empty, and with any rule, its listener would drop what it cannot map.
+        if (listener is { Mode: EndpointMode.Durable, Uri.Scheme: not "mqtt" })
+            listener.IncomingRules.Add(new SenderIds());
+        else if (PackageOf(listener) == "Wolverine.Kafka"
+            && listener.GetType().GetMethod("BuildMapper")?.Invoke(listener, [runtime])?.GetType().Name == "JsonOnlyMapper")
+            throw new InvalidOperationException(
+                $"With ReceiveRawJson(), the listener {listener.Uri} gives each delivery a new id, so every copy would be processed. " +
+                "Give Wolverine a message store and call UseDurableInbox(), which identifies a record by its offset, " +
+                "or set Envelope.Id in a mapper of your own.");
+    }
+
+    public void Modify(Envelope envelope)
+    {
+        if (envelope.Id == Guid.Empty)
+            Substitute(envelope, null);
+    }
+
+    private static string? PackageOf(Endpoint endpoint) => endpoint.GetType().Assembly.GetName().Name;
+
+    private static void Substitute(Envelope envelope, string? sent)
+    {
+        envelope.Id = Guid.CreateVersion7();
+        envelope.Headers[Header] = $"{envelope.Id} {sent}";
     }
 
     private static void MapId(object mapper, IWolverineRuntime runtime)
@@ -37,10 +71,10 @@ internal static class SenderIds
         void Read(Envelope envelope, object properties)
         {
             var sent = (string?)messageId.GetValue(properties);
-            var isGuid = Guid.TryParse(sent, out var guid);
-            envelope.Id = isGuid ? guid : Guid.CreateVersion7();
-            if (!isGuid)
-                envelope.Headers[Header] = sent ?? "";
+            if (Guid.TryParse(sent, out var guid))
+                envelope.Id = guid;
+            else
+                Substitute(envelope, sent);
         }
     }
 }

@@ -25,6 +25,8 @@ public class LateWriteTests(PortableEdition edition) : RunnerBase(edition)
     [InlineData("runner", true)]
     [InlineData("consumer", false)]
     [InlineData("MassTransit", false)]
+    [InlineData("ProcessAsync", false)]
+    [InlineData("ProcessAsync", true)]
     public async Task A_pooled_context_is_not_lent_again_after_a_failed_try(string entry, bool isFromFactory)
     {
         var services = new ServiceCollection().AddLogging().AddIdemInbox(options => options.Schema = Edition.Schema);
@@ -38,7 +40,7 @@ public class LateWriteTests(PortableEdition edition) : RunnerBase(edition)
             services.AddIdemInboxRunner<BookstoreContext>(Name, Handle, (_, options) => options.Polling = false);
         else if (entry == "consumer")
             services.AddIdemInboxConsumer<BookstoreContext>(Name, Handle, (_, options) => options.Attempts = 1);
-        else
+        else if (entry == "MassTransit")
             services.AddSingleton<Func<BookstoreContext, int, Task>>(WorkAsync).AddMassTransitTestHarness(TextWriter.Null, bus =>
             {
                 bus.AddConsumer<Worker>();
@@ -54,8 +56,73 @@ public class LateWriteTests(PortableEdition edition) : RunnerBase(edition)
         for (var order = 1; order <= 2; order++)
             await (provider.GetKeyedService<InboxRunner>(Name)?.HandleAsync(Order(order))
                 ?? provider.GetKeyedService<InboxConsumer>(Name)?.HandleAsync(Order(order))
-                ?? provider.GetRequiredService<IBus>().Publish(new Work(order)));
+                ?? provider.GetService<IBus>()?.Publish(new Work(order))
+                ?? Record.ExceptionAsync(() => ProcessAsync(provider, order)).AsTask());
         await Wait.UntilAsync(async () => await Orders() != "");
+        Assert.Equal("2", await Orders());
+    }
+
+    [Fact]
+    public async Task The_pool_reuses_contexts_again_once_the_failed_ones_are_gone()
+    {
+        await using var provider = new ServiceCollection().AddIdemInbox(options => options.Schema = Edition.Schema)
+            .AddDbContextPool<BookstoreContext>(options => options.UseNpgsql(Server.Name)).BuildServiceProvider();
+        BookstoreContext Borrow()
+        {
+            using var scope = provider.CreateScope();
+            return scope.ServiceProvider.GetRequiredService<BookstoreContext>();
+        }
+
+        IServiceScope[] scopes = [provider.CreateScope(), provider.CreateScope()];
+        var failed = Array.ConvertAll(scopes, scope => scope.ServiceProvider.GetRequiredService<BookstoreContext>());
+        foreach (var context in failed)
+        {
+            await Assert.ThrowsAsync<FormatException>(() => context.ProcessAsync(new(1, Name), () => throw new FormatException()));
+            Assert.True(await context.Database.CanConnectAsync());      // its owner may go on using it
+        }
+        foreach (var scope in scopes)
+        {
+            scope.Dispose();
+            Assert.DoesNotContain(Borrow(), failed);
+        }
+        Assert.Same(Borrow(), Borrow());
+    }
+
+    // Npgsql alternates between two objects for a session's transactions.
+    [Theory]
+    [InlineData(false)]
+    [InlineData(true)]
+    public async Task A_failed_trys_transaction_leads_to_no_later_one_of_a_context(bool rollsBack)
+    {
+        await using var source = NpgsqlDataSource.Create($"{Server.Name};Maximum Pool Size=1");
+        await using var provider = new ServiceCollection().AddLogging().AddIdemInbox(options => options.Schema = Edition.Schema)
+            .AddDbContext<BookstoreContext>(options => options.UseNpgsql(source))
+            .AddIdemInboxConsumer<BookstoreContext>(Name, async (context, work, cancellation) =>
+            {
+                var (transaction, order) = (work.Transaction, work.Message.Id[0] - '0');
+                if (order == 1 && rollsBack)
+                    await context.Database.RollbackTransactionAsync(cancellation);
+                await WorkAsync(work.Connection, () => transaction.Connection!, order);
+            }, (_, options) => options.Attempts = 1).BuildServiceProvider();
+        for (var order = 1; order <= 4; order++)
+            await provider.GetRequiredKeyedService<InboxConsumer>(Name).HandleAsync(Order(order));
+        Assert.Equal("2 3 4", await Orders());
+    }
+
+    [Fact]
+    public async Task A_failed_try_that_had_its_transaction_rolls_back_on_a_connection_that_stays_open()
+    {
+        await using var connection = await Server.Source.OpenConnectionAsync();
+        await using var provider = new ServiceCollection().AddLogging().AddIdemInbox(options => options.Schema = Edition.Schema)
+            .AddDbContext<BookstoreContext>(options => options.UseNpgsql(connection))
+            .AddIdemInboxConsumer<BookstoreContext>(Name, async (_, work, _) =>
+            {
+                var order = work.Message.Id[0] - '0';
+                await Reserve(work.Transaction.Connection!, order);
+                Assert.NotEqual(1, order);
+            }, (_, options) => options.Attempts = 1).BuildServiceProvider();
+        for (var order = 1; order <= 2; order++)
+            await provider.GetRequiredKeyedService<InboxConsumer>(Name).HandleAsync(Order(order));
         Assert.Equal("2", await Orders());
     }
 
@@ -70,6 +137,13 @@ public class LateWriteTests(PortableEdition edition) : RunnerBase(edition)
         for (var order = 1; order <= 2; order++)
             await consumer.HandleAsync(Order(order));
         Assert.Equal("2", await Orders());
+    }
+
+    async Task ProcessAsync(ServiceProvider provider, int order)
+    {
+        await using var scope = provider.CreateAsyncScope();
+        var context = scope.ServiceProvider.GetRequiredService<BookstoreContext>();
+        await context.ProcessAsync(new(order, Name) { Schema = Edition.Schema }, () => WorkAsync(context, order));
     }
 
     Task WorkAsync(BookstoreContext context, int order)

@@ -1,10 +1,11 @@
-// The modes that UseIdemInbox() gives Wolverine's listeners.
+// The modes that UseIdemInbox() gives Wolverine's listeners, and those that it refuses.
 using Bookstore;
 using IdemInbox;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Hosting;
 using Wolverine;
 using Wolverine.Configuration;
+using Wolverine.Kafka;
 using Wolverine.Postgresql;
 using Wolverine.Runtime;
 using Wolverine.Transports.Tcp;
@@ -41,5 +42,34 @@ public class WolverineEndpointTests(PortableEdition edition) : EditionTests(edit
             Assert.Contains("Give Wolverine a message store", error?.Message);
         else
             Assert.Equal((null, mode.Value), (error, endpoint.Mode));
+    }
+
+    // Without a start, nothing connects to the broker.
+    [Theory]
+    [InlineData(true, false, true)]
+    [InlineData(true, true, false)]
+    [InlineData(false, false, false)]
+    public void Only_a_durable_listener_may_receive_raw_JSON_from_Kafka(bool isRaw, bool isDurable, bool isRefused)
+    {
+        var builder = Host.CreateEmptyApplicationBuilder(null);
+        Server.AddTo(builder.Services, retries: false);
+        builder.UseWolverine(options =>
+        {
+            options.Discovery.DisableConventionalDiscovery();
+            options.PersistMessagesWithPostgresql(Server.Name, "wolverine");
+            options.UseKafka("unused.invalid");
+            var listener = options.ListenToKafkaTopic("orders");
+            _ = isDurable ? listener.UseDurableInbox() : listener.ProcessInline();
+            if (isRaw)
+                listener.ReceiveRawJson<WolverineTests.Order>();
+            options.UseIdemInbox<BookstoreContext>();
+        });
+        using var host = builder.Build();
+        var runtime = host.Services.GetRequiredService<IWolverineRuntime>();
+        var error = Record.Exception(() => runtime.Options.Transports.AllEndpoints().OfType<KafkaTopic>().Single(each => each.IsListener).Compile(runtime));
+        if (isRefused)
+            Assert.Contains("UseDurableInbox()", error?.Message);
+        else
+            Assert.Null(error);
     }
 }

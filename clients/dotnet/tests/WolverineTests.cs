@@ -4,6 +4,7 @@ using System.ComponentModel.DataAnnotations.Schema;
 using System.Diagnostics;
 using IdemInbox;
 using Microsoft.EntityFrameworkCore;
+using Microsoft.EntityFrameworkCore.Storage;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Hosting;
 using Wolverine;
@@ -11,6 +12,7 @@ using Wolverine.EntityFrameworkCore;
 using Wolverine.ErrorHandling;
 using Wolverine.Persistence;
 using Wolverine.Postgresql;
+using Wolverine.Postgresql.Transport.NServiceBus;
 using Wolverine.RabbitMQ;
 
 namespace Packages;
@@ -28,6 +30,10 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
     public record Undo(string Consumer, string Plan);
 
     public record Confirmation(string Consumer);
+
+    public record Announcement;
+
+    public record Notice;
 
     [Table("reservation"), PrimaryKey(nameof(Consumer), nameof(OrderId))]
     public class Row
@@ -72,6 +78,8 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
             var row = orders.Add(new Row { Consumer = order.Consumer, OrderId = 1 });
             if (order.Plan.Contains("event"))
                 row.Events.Add(new Confirmation(order.Consumer));
+            if (order.Plan is "never durable" or "relayed")
+                await bus.PublishAsync<object>(order.Plan == "relayed" ? new Announcement() : new Notice());
             if (order.Plan.Contains("nested"))
                 await bus.InvokeAsync(new Relay(order.Consumer, "invoke, return"));
             Task Invoke() => bus.InvokeAsync(new Reservation(order.Consumer, order.Plan));
@@ -87,6 +95,8 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
             await shop.Database.ExecuteSqlRawAsync(Edition.Insert(undo.Consumer, 1));
             failures.Once(undo.Plan, "rethrows");
         }
+
+        public static Notice Handle(Announcement _) => new();
 
         public static void Handle(Entry entry, Ledger ledger, Failures failures)
         {
@@ -132,7 +142,13 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
             options.Durability.Mode = DurabilityMode.Solo;
             options.Durability.ScheduledJobFirstExecution = options.Durability.ScheduledJobPollingTime = TimeSpan.FromMilliseconds(200);
             options.UseRabbitMq(TestQueue.Broker.Uri);
-            options.ListenToRabbitQueue(input.Name).ProcessInline().DefaultIncomingMessage(incoming ?? typeof(Order));
+            var listener = options.ListenToRabbitQueue(input.Name).DefaultIncomingMessage(incoming ?? typeof(Order));
+            _ = setup.StartsWith("durable", StringComparison.Ordinal)
+                ? listener.UseDurableInbox().Sequential().DisableDeadLetterQueueing() : listener.ProcessInline();
+            // That is how the mappers of Pulsar, Redis and Pub/Sub read an id.
+            if (setup == "durable, GUIDs only")
+                listener.UseInterop((_, mapper) => mapper.MapIncomingProperty(envelope => envelope.Id,
+                    (envelope, sent) => envelope.Id = Guid.TryParse(sent.MessageId, out var id) ? id : Guid.Empty));
             var confirmations = options.PublishMessage<Confirmation>().ToRabbitQueue(output.Name);
             options.OnException(error => error is FormatException or InvalidOperationException || hooks != null)
                 .RetryWithCooldown(TimeSpan.Zero, TimeSpan.Zero);
@@ -142,6 +158,11 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
                 options.PersistMessagesWithPostgresql(setup == "store elsewhere" ? Database.Name : Server.Name, "wolverine");
             if (setup == "sent inline")
                 confirmations.SendInline();
+            if (setup is "never durable" or "relayed")
+                options.UseNServiceBusPostgresqlInterop("foreign_bus", autoProvision: true)
+                    .PublishMessage<Notice>().ToNServiceBusPostgresqlQueue("notices");
+            if (setup == "relayed")
+                options.LocalQueueFor<Announcement>().UseDurableInbox();
             if (setup == "pool")
                 options.Services.AddDbContextPool<Shop>(Connect);
             else if (setup == "plain")
@@ -262,12 +283,11 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
             hooks.Next = hook;
             var orders = await PlayAsync(input, $"{Guid.NewGuid()} {plan}", copies: 1);
             Assert.Null(hooks.Next);
-            // Wolverine's own commit fails with an ordinary error after a hook's rollback.
-            if (orders == "" || (plan == "rolls back" ? setup != "outbox" : hook == CommitHooks.OfCommit))
+            Assert.Matches(plan switch { "rolls back" => "^$", "rethrows" => "^1$", _ => "^1?$" }, orders);
+            if (orders == "" || (plan == "event" && hook == CommitHooks.OfCommit))
                 await input.TakeDeadAsync();
             else if (setup == "outbox" && plan == "event")
                 events++;
-            Assert.Matches("^1?$", orders);
         }
 
         // Without an interceptor of commits, a healthy transaction costs no further round trip.
@@ -284,8 +304,17 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
         var names = seesCommits ? [CommitHooks.OfCommit] : CommitHooks.OfSave;
         foreach (var hook in names)
             await ExpectOnceAsync(hook, "event");
+        var last = seesCommits ? CommitHooks.OfCommit : "SavedChanges";
         hooks.Action = context => context.Database.RollbackTransaction();
-        await ExpectOnceAsync(seesCommits ? CommitHooks.OfCommit : "SavedChanges", "rolls back");
+        await ExpectOnceAsync(last, "rolls back");
+        hooks.Action = context => context.Database.CurrentTransaction!.GetDbTransaction().Rollback();
+        await ExpectOnceAsync(last, "rolls back");
+        hooks.Action = context =>
+        {
+            context.Database.RollbackTransaction();
+            throw new InvalidOperationException();
+        };
+        await ExpectOnceAsync(last, "rethrows");
 
         await Wait.UntilAsync(async () => (await output.CountAsync()).Item1 >= events);
         await host.StopAsync();
@@ -320,17 +349,38 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
         Assert.Equal(0u, (await output.CountAsync()).Item1);
     }
 
-    [Fact]
-    public async Task A_senders_id_of_any_form_counts_and_a_message_without_one_is_set_aside()
+    [Theory]
+    [InlineData("never durable", 0)]
+    [InlineData("relayed", 1)]
+    public async Task Only_a_local_queues_handler_may_send_to_an_endpoint_without_a_durable_mode(string setup, long notices)
     {
         await using var input = await TestQueue.CreateAsync();
         await using var output = await TestQueue.CreateAsync();
-        using var host = await StartAsync(input, output, "no store");
-        foreach (var id in new[] { "order-1", null, "order-1", "order-2" })
+        await Server.AskAsync("DROP SCHEMA IF EXISTS foreign_bus CASCADE; CREATE SCHEMA foreign_bus");
+        using var host = await StartAsync(input, output, setup);
+        Assert.Equal(notices == 0 ? "" : "1", await PlayAsync(input, setup, copies: 1));
+        if (notices == 0)
+            await input.TakeDeadAsync();
+        await Wait.UntilAsync(async () => notices.Equals(await Server.AskAsync("SELECT count(*) FROM foreign_bus.notices")));
+        await host.StopAsync();
+    }
+
+    [Theory]
+    [InlineData("no store", "order-1", "order-2")]
+    [InlineData("durable", "order-1", "order 2")]
+    [InlineData("durable, GUIDs only", "0199c82c-c000-7000-8000-000000000001", "0199c82c-c000-7000-8000-000000000002")]
+    public async Task A_senders_id_counts_and_a_message_without_one_is_set_aside(string setup, string first, string second)
+    {
+        await using var input = await TestQueue.CreateAsync();
+        await using var output = await TestQueue.CreateAsync();
+        using var host = await StartAsync(input, output, setup);
+        foreach (var id in new[] { first, null, first, second })
             await input.PublishAsync(id, $$"""{"Consumer": "{{Name}}", "Plan": ""}""");
-        await input.PublishAsync("end", $$"""{"Consumer": "{{Name}} end", "Plan": ""}""");
-        await Wait.UntilAsync(async () => await Server.OrdersAsync(Name + " end") != "" && (await input.CountAsync()).Item3 == 1);
+        await input.PublishAsync($"{Guid.NewGuid()}", $$"""{"Consumer": "{{Name}} end", "Plan": ""}""");
+        await Wait.UntilAsync(async () => await Server.OrdersAsync(Name + " end") != "");
         Assert.Equal("1 1", await Orders());
+        await Wait.UntilAsync(async () => (await input.CountAsync()).Item3 == 1 || (setup != "no store" && await Server.AskAsync(
+            $"SELECT count(*) = 1 FROM wolverine.wolverine_dead_letters WHERE received_at LIKE '%{input.Name}'") is true));
         await host.StopAsync();
     }
 

@@ -33,6 +33,12 @@ public sealed class IdemInboxOptions
     /// </summary>
     public bool AllowUnsavedChanges { get; set; }
 
+    /// <summary>
+    /// Lets Wolverine keep a saga where it cannot commit with the claim: in Marten, in another DbContext, in a message
+    /// store in another database, or in memory. A failure between the two commits can repeat a step or lose a new saga.
+    /// </summary>
+    public bool AllowSeparateSagaStorage { get; set; }
+
     /// <summary>How long the maintenance service sleeps when nothing is due. The default is 10 seconds.</summary>
     public TimeSpan MaintenanceInterval { get; set; } = TimeSpan.FromSeconds(10);
 
