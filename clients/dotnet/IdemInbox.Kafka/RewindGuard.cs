@@ -54,7 +54,8 @@ internal sealed class RewindGuard(Func<Record, bool, Task<bool>> mayHaveForgotte
             ? $" and could take effect twice, because the group had reached offset {rewoundFrom}"
             : ", and the group has no offset there. If its offsets have expired, records can take effect twice";
         var remedy = position >= 0 ? Remedy
-            : $"{Remedy} If the consumer has never processed these records, turn the option RefuseOldRecords off.";
+            : $"{Remedy} If the consumer has never processed these records, let its role see that it is new with "
+                + "GRANT SELECT (name, created_at) ON idem_consumer, or turn the option RefuseOldRecords off.";
         if (position >= 0 || refuseOldRecords)
             throw new KafkaException(new Error(ErrorCode.Local_AutoOffsetReset, $"{problem}. {remedy}"));
         log.OldRecords(problem);
