@@ -88,7 +88,7 @@ public class LateWriteTests(PortableEdition edition) : RunnerBase(edition)
         Assert.Same(Borrow(), Borrow());
     }
 
-    // Npgsql alternates between two objects for a session's transactions.
+    // Npgsql keeps a spare object for a session's transactions, which the second failure would bring back.
     [Theory]
     [InlineData(false)]
     [InlineData(true)]
@@ -100,13 +100,14 @@ public class LateWriteTests(PortableEdition edition) : RunnerBase(edition)
             .AddIdemInboxConsumer<BookstoreContext>(Name, async (context, work, cancellation) =>
             {
                 var (transaction, order) = (work.Transaction, work.Message.Id[0] - '0');
-                if (order == 1 && rollsBack)
+                if (order <= 2 && rollsBack)
                     await context.Database.RollbackTransactionAsync(cancellation);
+                Assert.NotEqual(2, order);
                 await WorkAsync(work.Connection, () => transaction.Connection!, order);
             }, (_, options) => options.Attempts = 1).BuildServiceProvider();
         for (var order = 1; order <= 4; order++)
             await provider.GetRequiredKeyedService<InboxConsumer>(Name).HandleAsync(Order(order));
-        Assert.Equal("2 3 4", await Orders());
+        Assert.Equal("3 4", await Orders());
     }
 
     [Fact]
