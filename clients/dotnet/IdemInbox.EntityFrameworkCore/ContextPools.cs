@@ -15,6 +15,7 @@ namespace IdemInbox;
 internal static class ContextPools
 {
     private const BindingFlags Private = BindingFlags.Instance | BindingFlags.NonPublic;
+    private const string Consequence = "a task that outlives its handler can write through a pooled context";
 
     private static readonly FieldInfo? LeaseOfContext = FieldOf<DbContextLease>(typeof(DbContext));
     private static readonly FieldInfo? PoolOfLease = FieldOf<IDbContextPool>(typeof(DbContextLease));
@@ -23,12 +24,16 @@ internal static class ContextPools
     // The context is then disposed of as if there were no pool. Its session returns to Npgsql's pool.
     public static void Withdraw(DbContext context)
     {
+        if (LeaseOfContext == null)
+            EfCoreInternals.ReportUnsupported(context, Consequence);
         if (LeaseOfContext?.GetValue(context) is not DbContextLease { IsActive: true } lease)
             return;
         if (lease.IsStandalone)
             ((IDbContextPoolable)context).ClearLease();
         else if (PoolOfLease?.GetValue(lease) is { } pool && pool.GetType().GetField("_maxSize", Private) is { } capacity)
             Pools.GetValue(pool, _ => new(pool, capacity)).Until(context);
+        else
+            EfCoreInternals.ReportUnsupported(context, Consequence);
     }
 
     private static FieldInfo? FieldOf<T>(Type owner) => owner.GetFields(Private).FirstOrDefault(field => field.FieldType == typeof(T));

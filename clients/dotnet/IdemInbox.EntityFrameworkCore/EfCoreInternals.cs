@@ -1,3 +1,4 @@
+using System.Collections.Concurrent;
 using System.Reflection;
 using Microsoft.EntityFrameworkCore;
 using Microsoft.EntityFrameworkCore.Infrastructure;
@@ -16,13 +17,15 @@ internal static partial class EfCoreInternals
     private static readonly FieldInfo? IsOwned =
         typeof(RelationalTransaction).GetField("_transactionOwned", BindingFlags.Instance | BindingFlags.NonPublic);
 
-    private static bool hasWarned;
+    private static readonly ConcurrentDictionary<string, bool> Reported = [];
 
     // EF Core then leaves Npgsql's transaction undisposed, like one that it has got from UseTransaction().
-    public static void Disown(IDbContextTransaction transaction)
+    public static void Disown(DbContext context, IDbContextTransaction transaction)
     {
-        if (transaction is RelationalTransaction)
-            IsOwned?.SetValue(transaction, false);
+        if (IsOwned == null)
+            ReportUnsupported(context, "a task that outlives its handler can write through InboxWork.Transaction");
+        else if (transaction is RelationalTransaction)
+            IsOwned.SetValue(transaction, false);
     }
 
     public static IDatabaseFacadeDependencies DependenciesOf(DbContext context) =>
@@ -34,11 +37,16 @@ internal static partial class EfCoreInternals
     public static void ReplaceDependencies(DbContext context, object dependencies)
     {
         Cached?.SetValue(context.Database, dependencies);
-        if (DependenciesOf(context) != dependencies && !Interlocked.Exchange(ref hasWarned, true))
-            LogUnsupported(context.GetService<ILoggerFactory>().CreateLogger(nameof(IdemInbox)));
+        if (DependenciesOf(context) != dependencies)
+            ReportUnsupported(context, "a routing slip's activity fails if it begins a transaction of its own");
     }
 
-    [LoggerMessage(LogLevel.Error, "IdemInbox does not support this version of EF Core, " +
-        "so a routing slip's activity fails if it begins a transaction of its own")]
-    private static partial void LogUnsupported(ILogger log);
+    public static void ReportUnsupported(DbContext context, string consequence)
+    {
+        if (Reported.TryAdd(consequence, true))
+            LogUnsupported(context.GetService<ILoggerFactory>().CreateLogger(nameof(IdemInbox)), consequence);
+    }
+
+    [LoggerMessage(LogLevel.Error, "IdemInbox does not support this version of EF Core, so {Consequence}")]
+    private static partial void LogUnsupported(ILogger log, string consequence);
 }
