@@ -73,8 +73,8 @@ internal sealed class SenderIds : IEnvelopeRule
             var sent = (string?)messageId.GetValue(properties);
             if (Guid.TryParse(sent, out var guid))
                 envelope.Id = guid;
-            else
-                Substitute(envelope, sent);
+            else    // The client replaces invalid bytes with U+FFFD, which would make different ids equal.
+                Substitute(envelope, sent?.Contains('\uFFFD') == false ? sent : null);
         }
     }
 }

@@ -19,14 +19,15 @@ def envelope(bus, message_id, data):
                 "message": message}
         return to_json(body), pika.BasicProperties(content_type="application/vnd.masstransit+json")
     return to_json(message), pika.BasicProperties(
-        # AMQP has room for 255 bytes.
-        message_id=message_id and message_id.encode(errors="surrogateescape")[:255],
+        message_id=message_id and message_id.encode(errors="surrogateescape"),
         type="Bookstore.OrderPlaced", content_type="application/json")
 
 
-def bad_messages():
+def bad_messages(bus=None):
     """Yields (message, id, function that damages a body). A usable id becomes a GUID."""
     for message, (_, _, options) in zip(MESSAGES, ROWS, strict=True):
+        if bus == "wolverine" and len(message.id or b"") > 255:
+            continue  # AMQP's property has no room for it.
         text = None if message.id is None else message.id.decode(errors="surrogateescape")
         if message.fate == "processed" or options.get("id", b"known") == b"known":
             text = str(uuid.uuid5(uuid.NAMESPACE_DNS, text))

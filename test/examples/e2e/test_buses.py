@@ -97,7 +97,7 @@ def check_bad_messages(bus):
                 for message, body in sent}
 
     sent, dead = [], []
-    for message, identity, damage in bad_messages():
+    for message, identity, damage in bad_messages(bus.name):
         body, properties = envelope(bus.name, identity, message.data)
         sent.append((message, damage(body)))
         bus.channel.basic_publish("", bus.queue, sent[-1][1], properties)
