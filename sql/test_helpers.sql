@@ -41,6 +41,7 @@ SELECT extract(epoch FROM earlier.at - times.at) - 541 * 86400, count(*)
 FROM earlier JOIN times USING (what) WHERE earlier.at IS NOT NULL GROUP BY 1;
 SELECT message_id::text, state FROM idem_inbox ORDER BY 1;
 
+SELECT bool_and(created_at < now() - interval '1 year') AS consumers_are_older FROM idem_consumer;
 SELECT idem_age(NULL);
 SELECT idem_age('-1 s');
 SELECT idem_age('1001 years');

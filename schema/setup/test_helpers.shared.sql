@@ -68,5 +68,7 @@ BEGIN
 		FROM @private@._idem_message_tables() WITH ORDINALITY t(relation, place)
 			 JOIN pg_attribute ON attrelid = relation
 		WHERE atttypid = 'timestamptz'::regtype AND attgenerated = ''
-		GROUP BY relation, place ORDER BY place));
+		GROUP BY relation, place ORDER BY place) ||
+		format('UPDATE %s.idem_consumer SET created_at = created_at - interval ''%s seconds'' WHERE true',
+			   @home@::regnamespace, seconds));
 END $$;
