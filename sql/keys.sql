@@ -8,7 +8,7 @@ CREATE EXTENSION idem_inbox;
 CREATE VIEW line AS
 	SELECT key, string_agg(concat_ws(' ', message_id, state), ', ' ORDER BY place)
 	FROM idem_keyed_letters GROUP BY key ORDER BY key;
-CREATE VIEW health AS SELECT status, detail, hint FROM idem_health() WHERE detail LIKE 'Messages being retried%';
+CREATE VIEW health AS SELECT status, detail, hint FROM idem_health() WHERE detail LIKE 'Messages to be retried%';
 CREATE FUNCTION store(key text, VARIADIC ids text[]) RETURNS bool LANGUAGE sql
 AS $$ SELECT bool_and(idem_receive(id, 'c', 'x') AND idem_set_key(id, 'c', key)) FROM unnest(ids) id $$;
 CREATE FUNCTION park(key text, id text) RETURNS bool LANGUAGE sql

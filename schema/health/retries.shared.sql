@@ -184,7 +184,7 @@ BEGIN
 	INTO lines FROM @private@._idem_count_sleeping_lines();
 
 	status := 'ok';
-	detail := format('Messages being retried: %s. Parked: %s.',
+	detail := format('Messages to be retried: %s. Parked: %s.',
 					 entries.retrying + unsent.retrying, entries.parked + unsent.parked);
 
 	SELECT string_agg(name, ', ' ORDER BY name) INTO stalled FROM @private@.idem_consumer

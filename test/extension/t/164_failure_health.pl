@@ -87,7 +87,7 @@ foreach my $database (qw(postgres portable))
 	$doomed->quit;
 
 	$node->safe_psql($database, 'ALTER TABLE idem_letter ADD CONSTRAINT harmless CHECK (failures >= 0)');
-	like((health($database, 'retries'))[0], qr/^ok: Messages being retried: 0/, "$database: a harmless constraint is none");
+	like((health($database, 'retries'))[0], qr/^ok: Messages to be retried: 0/, "$database: a harmless constraint is none");
 	is($node->safe_psql($database, 'SELECT count(*) FROM idem_letter'), 0, 'and the try leaves nothing');
 
 	# Bodies this large and random are stored out of line, where reads are counted.

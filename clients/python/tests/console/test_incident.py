@@ -16,9 +16,9 @@ def test_overview(browser):
     assert browser.text("h1") == "245 messages need a decision"
     assert browser.text(".lead") == "8 outgoing messages are stuck. 36 messages are being retried."
     billing, shipping, mail, _ = browser.texts(".backlog tbody tr")
-    assert billing == "billing 243 1 0 0 8 0 27 hours ago"
-    assert shipping.startswith("shipping 0 0 0 36 0 0")
-    assert mail == "mail 0 0 1 0 0 0 2 hours ago"
+    assert billing == "billing 243 1 0 8 0 0 0 27 hours ago"
+    assert shipping.startswith("shipping 0 0 0 0 36 0 0")
+    assert mail == "mail 0 0 1 0 0 0 0 2 hours ago"
     assert browser.texts(".chart tr")[2:] == [
         "1 to 6 hours 81", "6 to 24 hours 160", "1 to 7 days 3", "over 7 days 0"]
     widths = browser.script(

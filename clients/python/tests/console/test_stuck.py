@@ -39,6 +39,7 @@ def test_an_incoming_message(browser, operator, monitor):
     sql("SELECT idem_fail('m', 'shop', 'refused', 'x'), idem_set_key('m', 'shop', 'k')")
     expect_retried_and_then_stuck(browser, [operator, monitor], "letter", "idem_letter", "message")
     browser.open(operator.url("/"))
+    assert not re.search(CALM, browser.text(".warning-edge"))
     assert browser.text(".backlog thead").startswith(
         "Consumer Parked Mismatches Unfinished Stuck Retrying")
     assert [row for row in browser.texts(".backlog tr") if row.startswith("shop 0 0 0 1 0 ")]
@@ -50,6 +51,18 @@ def test_an_outgoing_message(browser, operator, monitor):
                       idem_send('q', 'x', '{"$idem_send": {"ordering_key": "k"}}'), 'refused')""")
     expect_retried_and_then_stuck(browser, [operator, monitor], "unsent", "idem_outbox",
                                   "outgoing message")
+    browser.open(monitor.url("/"))
+    assert [row for row in browser.texts(".backlog tr") if row.startswith("shop 0 0 0 1 0 0 ")]
+
+
+def test_an_outgoing_message_that_is_too_recent_for_idem_attention(browser, operator, monitor):
+    sql("SELECT idem_reset(), idem_register('shop', owner => 'consumers')")
+    sql("""SELECT idem_claim('m', 'shop'), idem_complete(), idem_unsent_fail(
+                      idem_send('q', 'x', '{"$idem_send": {"ordering_key": "k"}}'), 'refused')""")
+    sql("SELECT idem_age('30 min')")
+    for role in (operator, monitor):
+        texts = pages(browser, role, "unsent", "refused")[1]
+        assert all("stuck" in text.lower() and not re.search(CALM, text) for text in texts), texts
 
 
 def test_an_unknown_effect_is_not_called_retrying(browser, operator, monitor):

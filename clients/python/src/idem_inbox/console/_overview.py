@@ -36,7 +36,7 @@ FAILED_OUTGOING = """
     FROM idem_causes WHERE entry = 'unsent' GROUP BY consumer, entry"""
 
 # Nobody has even tried to publish these for a long time.
-UNTRIED = f"SELECT count(*) FROM idem_attention WHERE {IS_NEVER_TRIED}"
+UNTRIED = f"SELECT consumer, count(*) FROM idem_attention WHERE {IS_NEVER_TRIED} GROUP BY 1"
 
 BACKLOG = f"""
     SELECT b.*, coalesce(attempts, 0) AS unfinished, least(oldest_at, since) AS oldest
@@ -56,28 +56,31 @@ def _check_health(options: Options) -> list[Row]:
         return database.rows("SELECT * FROM idem_health() ORDER BY status")
 
 
-def _set_apart(backlog: list[Row], effects: list[UnknownEffect], failures: list[Row]) -> None:
-    """Counts each consumer's "unknown" effects and "stuck" letters, and those nowhere else."""
+def _set_apart(backlog: list[Row], effects: list[UnknownEffect], failures: list[Row],
+               outgoing: Counter[str]) -> None:
+    """Counts each consumer's "unknown" effects and "stuck" messages, and those nowhere else."""
     unknown = Counter(effect.consumer for effect in effects)
     messages = Counter(row.consumer for effect in effects for row in effect.messages)
     stuck: Counter[str] = Counter()
     for group in failures:
         stuck[group.consumer] += group.stuck
     for row in backlog:
-        row.unknown, row.stuck = unknown[row.consumer], stuck[row.consumer]
-        row.unsent = max(row.unsent - messages[row.consumer], 0)
-        row.retrying = max(row.retrying - row.stuck, 0)
+        row.unknown = unknown[row.consumer]
+        row.stuck = stuck[row.consumer] + outgoing[row.consumer]
+        row.unsent = max(row.unsent - messages[row.consumer] - outgoing[row.consumer], 0)
+        row.retrying = max(row.retrying - stuck[row.consumer], 0)
 
 
-def _count_outgoing(database: Database, effects: list[UnknownEffect]) -> tuple[int, int]:
-    """Returns how many outgoing messages are stuck, and how many are only being retried."""
+def _count_outgoing(database: Database, effects: list[UnknownEffect]) -> tuple[Counter[str], int]:
+    """Counts each consumer's stuck outgoing messages, and all that are only being retried."""
     unknown = defaultdict(list)
     for row in _unknown.failed_messages(effects):
         unknown[row.consumer].append(row)
-    stuck, retried = database.row(UNTRIED, **_unknown.other_entries(effects)).count, 0
+    untried = database.rows(UNTRIED, **_unknown.other_entries(effects))
+    stuck, retried = Counter({row.consumer: row.count for row in untried}), 0
     for group in database.rows(FAILED_OUTGOING):
         states().divide(group, unknown[group.consumer])
-        stuck += group.parked + group.stuck
+        stuck[group.consumer] += group.parked + group.stuck
         retried += group.retrying
     return stuck, retried
 
@@ -103,15 +106,16 @@ def show() -> str:
             undecided[group.bucket] += group.undecided
             stuck[group.bucket] += group.stuck
             retrying[group.bucket] += group.scheduled - group.stuck
-    _set_apart(backlog, effects, failures)
+    # Without an error, a monitor cannot tell which outgoing message is an effect's.
+    overlaps = not database.reads_contents and any(each.effect_error is None for each in effects)
+    _set_apart(backlog, effects, failures, Counter() if overlaps else outgoing)
 
     unknown = Counter(bisect(AGE_LIMITS, database.now - effect.since) for effect in effects)
     waiting = undecided + unknown + stuck
     return render_template(
         "overview.html", health=health.result(), backlog=backlog, failing=failing,
-        outgoing=outgoing, outgoing_retried=outgoing_retried, stuck=stuck.total(),
-        # Without an error, a monitor cannot tell which outgoing message is an effect's.
-        overlaps=not database.reads_contents and any(each.effect_error is None for each in effects),
+        outgoing=outgoing.total(), outgoing_retried=outgoing_retried, stuck=stuck.total(),
+        overlaps=overlaps,
         unknown=len(effects), undecided=undecided.total(), retrying=retrying.total(),
         by_age=[(age, waiting[bucket], retrying[bucket]) for bucket, age in enumerate(AGES)],
         tallest=max((waiting + retrying).values(), default=0))
