@@ -26,7 +26,8 @@ own_server "shared_preload_libraries = ''" "shared_buffers = 2GB" "work_mem = 1G
 start_own
 create
 # An ordinary role, since a superuser skips the privilege checks.
-sql -c "CREATE SCHEMA portable" -c "SET search_path = portable" -f "$here/../portable/idem_inbox.sql" \
+sql -c "CREATE SCHEMA portable" -c "SET search_path = portable" -c "SET client_min_messages = error" \
+    -f "$here/../portable/idem_inbox.sql" \
     -c "CREATE ROLE app LOGIN; SELECT idem_grant('app', 'consumer');
         CREATE TABLE public.plain_offsets (consumer text, stream text, position bigint, PRIMARY KEY (consumer, stream));
         INSERT INTO public.plain_offsets VALUES ('$consumer', 'orders/0', 0);
