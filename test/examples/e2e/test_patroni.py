@@ -222,7 +222,6 @@ def set_up():
             open(SANDBOX / "load.conf", encoding="utf-8") as load:
         conf.write(load.read() + """
 idem_inbox.naptime = 1s
-idem_inbox.require_finish = off
 idem_inbox.lease = 0
 shared_buffers = 32MB
 fsync = off
