@@ -29,6 +29,14 @@ testDrivers('unusable ids get substitutes', async ({ inbox, dead }) => {
   assert.deepEqual(await dead(), ids.map(() => 'body'));
 });
 
+testDrivers('a batch and a single message have the same fingerprint', async ({ inbox }) => {
+  const messages = [ALL_BYTES, '\ufeff\u2603', '', null].map((body, id) => ({ id, body }));
+  for (const message of messages) await inbox().process(message, nothing);
+  const results = await inbox().processBatch(
+    [...messages, { id: 0, body: ALL_BYTES.subarray(1) }, { id: 1, body: '' }], nothing);
+  assert.deepEqual(results.map(({ outcome }) => outcome), [...messages.map(() => 'duplicate'), 'mismatch', 'mismatch']);
+});
+
 testDrivers('JSON fingerprints', async ({ inbox }) => {
   const json = inbox({ fingerprint: 'json' });
   const outcomes = (results) => results.map(({ outcome }) => outcome);

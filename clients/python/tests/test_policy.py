@@ -39,6 +39,16 @@ def test_json_fingerprints(call, world):
     assert len(world.dead()) == 4  # none has replaced another
 
 
+def test_a_batch_and_a_single_message_have_the_same_fingerprint(call):
+    bodies = [ALL_BYTES, "\ufeff\u2603", b"", None]
+    for number, body in enumerate(bodies):
+        call("process", Message(number, body), nothing)
+    batch = [*(Message(number, body) for number, body in enumerate(bodies)),
+             Message(0, ALL_BYTES[1:]), Message(1, b"")]
+    assert [result.outcome for result in call("process_batch", batch, nothing)] == [
+        *["duplicate"] * 4, "mismatch", "mismatch"]
+
+
 def test_without_fingerprints_or_bodies(call):
     for options, last in (({"fingerprint": "none"}, "y"), ({}, None)):
         batch = [Message(str(last), "x"), Message(str(last), last)]

@@ -1,6 +1,7 @@
 // Converts messages to SQL values.
 
 import { isUtf8 } from 'node:buffer';
+import { createHash } from 'node:crypto';
 import { inspect } from 'node:util';
 import type { Body, Fingerprint, Message, Position, Result } from '../types.js';
 import { InvalidMessage, UsageError, classify } from './errors.js';
@@ -53,6 +54,17 @@ export function bytesOf(body: Body): Buffer | null {
 export function contentOf(message: Message | Position, fingerprint: Fingerprint): Buffer | null {
   const body = fingerprint === 'none' ? null : bytesOf(message.body);
   return fingerprint === 'json' && body?.subarray(0, 3).equals(BOM) ? body.subarray(3) : body;
+}
+
+/** What idem_fingerprint() returns for bytea. */
+export function fingerprintOf(body: Buffer): Buffer {
+  return createHash('sha256').update(body).digest().subarray(0, 16);
+}
+
+/** For claimMany. Drivers send an array as text, which costs far more than hashing here. */
+export function contentInBatch(message: Message | Position, fingerprint: Fingerprint): Buffer | null {
+  const body = contentOf(message, fingerprint);
+  return body && fingerprint === 'bytes' ? fingerprintOf(body) : body;
 }
 
 /** Runs a job that computes a fingerprint. A body that turns out to be no JSON counts as bytes. */

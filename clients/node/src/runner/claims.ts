@@ -1,13 +1,12 @@
 // The statement with which a try begins. It claims the message and sets the server's limits.
 
-import { createHash } from 'node:crypto';
 import type { Database } from '../database/database.js';
 import type { Limits } from '../database/limits.js';
 import type { FirstStatement, Parameter, TextRow } from '../database/pg_first_query.js';
 import { XID } from '../database/statements.js';
 import type { Transaction } from '../database/transaction.js';
 import { JSONB_LIMIT, isTooLargeToRetry } from '../messages/sizes.js';
-import { contentOf, keyOf } from '../messages/values.js';
+import { contentOf, fingerprintOf, keyOf } from '../messages/values.js';
 import type { Fingerprint } from '../types.js';
 import type { Task } from './types.js';
 
@@ -27,8 +26,7 @@ export class Claims<Tx> {
       const isHashedHere = fingerprint === 'json' ? bytes.length >= JSONB_LIMIT
         : fingerprint === 'bytes' && isTooLargeToRetry(bytes);
       const digest = isHashedHere ? '$3::bytea' : this.db.sqlFor(fingerprint).digest('$3::bytea');
-      values.push(isHashedHere ? createHash('sha256').update(bytes).digest().subarray(0, 16)
-        : contentOf(message, fingerprint));
+      values.push(isHashedHere ? fingerprintOf(bytes) : contentOf(message, fingerprint));
       if (key !== null) values.push(key);
       call = key === null ? `idem_claim($1::text, $2::text, ${digest})`
         : `idem_claim_in_order($1::text, $2::text, $4::text, ${digest})`;

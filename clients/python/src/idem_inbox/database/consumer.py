@@ -1,12 +1,11 @@
 """A consumer's name, with the statements for its schema and its kind of fingerprint."""
 from collections.abc import Awaitable, Callable
-from hashlib import sha256
 
 from ..messages.errors import classify
 from ..messages.sizes import JSONB_LIMIT, LARGEST_BODY
 from ..messages.types import Message
 from .interface import T
-from .statements import Statements
+from .statements import Statements, fingerprint_of
 
 
 def check_name(name: str) -> None:
@@ -38,7 +37,7 @@ class Consumer:
         if content is None or len(content) <= longest_sent:
             return sql, content
         body = self.bytes_sql.content(message) or b""
-        return Statements(self.schema, "none"), sha256(body).digest()[:16]
+        return Statements(self.schema, "none"), fingerprint_of(body)
 
     async def compared(self, run: Callable[[Statements], Awaitable[T]]) -> T:
         """Runs a statement with a fingerprint: that of the bytes, if the body is not JSON."""
