@@ -97,7 +97,7 @@ export class RetryLoop<Tx> implements Loop {
   private async startDueLetters(): Promise<number> {
     const { slots, service: { deadlines } } = this.parts;
     let reserved = await slots.forRetries();
-    const taking = deadlines.inCallersContext(() => this.take(reserved));
+    const taking = deadlines.inStartContext(() => this.take(reserved));
     if (!await settlesWithin(SLOW_TAKE_MS, taking)) {
       slots.pauseRetries(reserved);
       reserved = 0;
@@ -106,7 +106,7 @@ export class RetryLoop<Tx> implements Loop {
     for (const letter of letters) {
       if (reserved === 0) reserved = await slots.forRetries();
       reserved--;
-      const running = deadlines.inCallersContext(() => this.start(letter));
+      const running = deadlines.inStartContext(() => this.start(letter));
       // These join their keys' lines only now, so they go one at a time.
       if (wasParkedWithoutId(letter)) await running;
     }

@@ -23,8 +23,8 @@ def fail_once(attempt):
         raise Raise("later", after=0)
 
 
-@scenario(any_edition=True)
-def test_due_work_has_the_context_of_its_call(world):
+@scenario(since="2.0", any_edition=True)
+def test_due_work_does_not_have_the_context_of_its_call(world):
     mailer = Mailer(lease=600)
     runner = world.create({"retried": fail_once, "a": send_keyed, "b": send_keyed}, mailer=mailer,
                           publish=True, polling=False, time_limit=100, publish_timeout=100)
@@ -32,10 +32,9 @@ def test_due_work_has_the_context_of_its_call(world):
     for name in ("a", "b"):
         runner.receive(name, context="globex").wait()
         expect(runner.run_due(600, context=f"call for {name}").wait(), True)
-    a, b = in_loops(world, "call for a"), in_loops(world, "call for b")
     expect(contexts(runner, mailer),
-           ({("retried", 1): "acme", ("retried", 2): a, ("a", 1): a, ("b", 1): b},
-            {"email of a": a, "event of a": a, "email of b": b, "event of b": b}))
+           ({("retried", 1): "acme", ("retried", 2): None, ("a", 1): None, ("b", 1): None},
+            dict.fromkeys(["email of a", "event of a", "email of b", "event of b"])))
 
 
 @scenario(any_edition=True)

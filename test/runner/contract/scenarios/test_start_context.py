@@ -1,4 +1,4 @@
-"""In Node.js, no message runs in the context of the request that happened to start a loop."""
+"""No message runs in the context of the request that happened to start a loop."""
 from harness import eventually, expect, scenario
 from harness.runner import Runner
 from harness.world import World
@@ -16,7 +16,7 @@ def test_a_runner_that_was_never_started_has_no_tenant(world: World) -> None:
     eventually(lambda: contexts(runner), {"acme": None, "globex": None})
 
 
-@scenario(since="2.0", any_edition=True, only=["node"])
+@scenario(since="2.0", any_edition=True, only=["asyncio", "node"])
 def test_the_context_of_start_holds_without_polling(world: World) -> None:
     runner = world.create(polling=False, time_limit=100)
     runner.start(context="start").wait()

@@ -7,6 +7,7 @@ ended. Take run_due(30) with a time_limit of 10 and a publish_timeout of 5: trie
 import threading
 import time
 from collections.abc import Awaitable, Callable
+from contextvars import Context
 from functools import partial
 from typing import Protocol, cast
 
@@ -39,7 +40,10 @@ class DueWork:
     """Calls that overlap share the loops."""
 
     def __init__(self, runtime: Runtime, activities: Activities, transactions: Transactions,
-                 deadlines: Deadlines, limits: TimeLimits, due_check: DueCheck) -> None:
+                 deadlines: Deadlines, limits: TimeLimits, due_check: DueCheck,
+                 context: Callable[[], Context]) -> None:
+        """context: makes one for a loop, which must not see the variables of run_due()'s caller."""
+        self._context = context
         self._runtime = runtime
         self._activities = activities
         self._transactions = transactions
@@ -128,7 +132,7 @@ class DueWork:
             for loop in self._loops:
                 if loop not in self._running and self._deadlines.allow(loop.longest_work()):
                     self._running.add(loop)
-                    self._activities.spawn(partial(self._run_loop, loop))
+                    self._context().run(self._activities.spawn, partial(self._run_loop, loop))
 
     async def _run_loop(self, loop: Loop) -> None:
         try:
