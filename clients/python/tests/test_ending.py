@@ -1,9 +1,10 @@
 """A handler that ends its own transaction."""
+import django.db
 import psycopg
 import pytest
 
-from drivers import resolved
-from idem_inbox import Message, UsageError
+from drivers import Django, resolved
+from idem_inbox import InvalidMessage, Message, UsageError
 from idem_inbox.psycopg import Inbox, Runner
 from servers import APP, SCHEMA
 
@@ -27,6 +28,59 @@ def test_an_inbox_parks_it_until_it_uses_a_savepoint(driver, world):
     world.execute("SELECT idem_replay($consumer)")
     assert driver.run(inbox.retry_due(driver.callback(handler))) == 1
     assert world.effects() == ["a"]
+
+
+async def end(driver, tx, method):
+    await resolved(getattr(django.db.transaction, method)(tx.alias) if isinstance(driver, Django)
+                   else getattr(tx, method)())
+
+
+@pytest.mark.parametrize("error, verdict", [(ConnectionError, "retry"), (InvalidMessage, "dead")])
+def test_a_handler_that_rolls_back_and_rethrows_fails_with_its_own_error(
+        driver, world, call, error, verdict):
+    async def handler(tx, _message):
+        try:
+            await resolved(driver.execute(tx, WRITE))
+            raise error
+        except error:
+            await end(driver, tx, "rollback")
+            raise
+
+    result = call("process", Message("a", "body"), handler)
+    assert (result.verdict, type(result.error), world.effects()) == (verdict, error, [])
+    assert world.value("SELECT count(*) FROM idem_letter JOIN idem_consumer USING (consumer_id)"
+                       " WHERE name = $consumer") == 1
+
+
+def test_a_rollback_hides_no_refused_commit(driver, call):
+    async def handler(tx, _message):
+        try:
+            await end(driver, tx, "commit")
+        except Exception:
+            await end(driver, tx, "rollback")
+            raise
+
+    with pytest.raises(UsageError, match="must not commit"):
+        call("process", Message("a", "body"), handler)
+
+
+@pytest.mark.parametrize("driver", ["psycopg-extension", "django-extension"], indirect=True)
+def test_a_refusal_is_not_blamed_on_an_unrelated_error(driver, call):
+    async def rolls_back(tx, _message):
+        await end(driver, tx, "rollback")
+
+    async def commits(tx, _message):
+        try:
+            raise KeyError
+        except KeyError:
+            await end(driver, tx, "commit")
+
+    try:
+        raise InvalidMessage("of the caller's previous message")
+    except InvalidMessage:
+        for handler in (rolls_back, commits):
+            with pytest.raises(UsageError, match="must not commit"):
+                call("process", Message("a", "body"), handler)
 
 
 def test_without_the_guard_a_commit_is_reported_and_its_body_kept(world):

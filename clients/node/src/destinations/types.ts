@@ -3,8 +3,8 @@ import type { Published } from '../types.js';
 /** Work that cannot be rolled back. It runs after the commit, and is never repeated blindly. */
 export interface Effect {
   /**
-   * It has failed if it throws, or returns an error, a value whose numeric status or statusCode is
-   * 400 or more, or a value whose member error is set. Any other return means success.
+   * It has failed if it throws, or returns an error, a value whose numeric status, statusCode or
+   * status_code is 400 or more, or a value whose member error is set. Any other return means success.
    *
    * It may throw RetryLater or InvalidMessage only if it certainly did not happen. Any other error
    * leaves the outcome unknown.

@@ -162,7 +162,7 @@ function isUnreachable(error: Fields): boolean {
   // HTTP clients have the status in the error or in its response.
   const holders = [error, error.response].map((each) => Object(each) as Fields);
   return (typeof error.code === 'string' && NETWORK.test(error.code)) || error.name === 'TimeoutError' ||
-    holders.some((each) => HTTP_UNAVAILABLE.includes(each.status ?? each.statusCode));
+    holders.some((each) => HTTP_UNAVAILABLE.includes(each.status ?? each.statusCode ?? each.status_code));
 }
 
 /** The first error that is recognized decides. */

@@ -10,7 +10,8 @@ RUNNERS = ["python", "asyncio", "node"]
 FAILURES = {
     "exception": (Return(error="mailbox is full"), "mailbox is full"),
     "400": (Return({"status": 400}), "returned the status 400"),
-    "503": (Return({"status_code": 503, "statusCode": 503}), "returned the status 503"),
+    "500": (Return({"statusCode": 500}), "returned the status 500"),
+    "503": (Return({"status_code": 503}), "returned the status 503"),
     "declined": (Return({"data": None, "error": "declined"}), "returned an error: declined"),
 }
 RECEIPTS = {

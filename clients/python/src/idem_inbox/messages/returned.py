@@ -1,6 +1,8 @@
 """Finds the failure in what an effect or a publisher returns, since many clients raise none."""
 from collections.abc import Mapping
 
+from .errors import STATUS_NAMES
+
 LOWEST_FAILING_STATUS = 400
 
 
@@ -14,7 +16,7 @@ def raise_if_failure(value: object) -> None:
         return
     if isinstance(value, Exception):
         raise value
-    for name in ("status", "status_code"):
+    for name in STATUS_NAMES:
         status = _member(value, name)
         if isinstance(status, int | float) and status >= LOWEST_FAILING_STATUS:
             failure = ReturnedFailure(f"the call returned the status {status:g}")

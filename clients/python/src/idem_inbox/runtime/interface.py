@@ -3,12 +3,13 @@
 The package's logic is written once, as coroutines. With threads, everything that they await blocks
 instead of suspending, so they need no event loop.
 """
+import sys
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from typing import Any, Protocol, TypeVar
 
-from ..messages.errors import NO_COMMIT, UsageError, is_refused_commit
+from ..messages.errors import NO_COMMIT, UsageError, error_before_rollback, is_refused_commit
 
 T = TypeVar("T")
 
@@ -26,11 +27,16 @@ class Runtime(ABC):
 
     async def call(self, callback: Callable[..., object], *arguments: object) -> object:
         """Runs one of the application's callbacks."""
+        unrelated = sys.exception()  # which our own caller may be handling
         try:
             result = callback(*arguments)
             self._check_result(result)
             return await self.result(result)
         except Exception as error:
+            # psycopg and Django refuse the rollback() of a handler that was about to rethrow.
+            pending = error_before_rollback(error)
+            if pending is not None and pending is not unrelated and not is_refused_commit(pending):
+                raise pending from pending.__cause__
             if is_refused_commit(error):
                 raise UsageError(NO_COMMIT) from error
             # Without a deeper frame, the callback was never entered.
