@@ -100,6 +100,24 @@ public abstract class SweeperTests(Edition edition) : VerdictsBase(edition)
         Assert.InRange((long)(await Unsent("count(error)"))!, 1, 2);
     }
 
+    [Theory]
+    [InlineData("NULL")]
+    [InlineData("n::text")]
+    public async Task A_sweep_takes_many_messages_at_once_and_publishes_one_at_a_time(string orderingKey)
+    {
+        await Strand("out", 1);
+        await Ask($"SELECT idem_enqueue($consumer, 'out', '', ordering_key => {orderingKey}) FROM generate_series(1, 9) n");
+        await Ask("SELECT idem_age('1 s')");
+        var (running, calls) = (0, new ConcurrentQueue<(int Running, long Taken)>());
+        Assert.Equal(10, await Client.SweepAsync(Name, async (_, _) =>
+        {
+            calls.Enqueue((Interlocked.Increment(ref running), (long)(await Unsent("count(*) FILTER (WHERE failures > 0)"))!));
+            Interlocked.Decrement(ref running);
+        }, Age));
+        Assert.Equal(1, calls.Max(call => call.Running));
+        Assert.InRange(calls.Max(call => call.Taken), 9, 10);
+    }
+
     [Fact]
     public async Task A_batch_is_limited_in_bytes()
     {

@@ -28,7 +28,6 @@ internal sealed class OwnLoopWork
             Fingerprint = options.Fingerprint,
             Publisher = options.Publisher,
             PublishTimeout = options.PublishTimeout,
-            PublishConcurrency = 1,     // the publisher need not be thread-safe
             SweepAfter = options.SweepAfter,
             Interval = options.Interval,
             TimeLimit = TimeSpan.FromDays(1),   // the longest there is, since limits are up to the application

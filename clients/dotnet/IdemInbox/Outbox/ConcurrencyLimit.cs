@@ -18,6 +18,10 @@ internal sealed class ConcurrencyLimit
 
     private readonly Destinations destinations;
     private readonly bool hasSerialCalls;
+
+    // The publisher of an application's own loop never has to be thread-safe.
+    private readonly bool areKeyedCallsSerial;
+
     private readonly int mostSerialWhileFailing;
     private readonly HashSet<Lease> serial = [];
     private int free;
@@ -33,6 +37,7 @@ internal sealed class ConcurrencyLimit
     {
         (Effect, this.destinations) = (effect, destinations);
         Shared = effect == null ? null : EffectLimit.Of(options.Effects![effect]);
+        areKeyedCallsSerial = options.Host is ServiceHost.OwnLoop or ServiceHost.OwnCall;
         mostSerialWhileFailing = isRelay ? MostSerial : options.Slots!.Value;
         // A runner without effects gives its publisher the unkeyed messages strictly one at a time.
         SerialTimeout = isRelay || options.Effects != null ? TimeSpan.FromMilliseconds(500) : null;
@@ -93,7 +98,7 @@ internal sealed class ConcurrencyLimit
             mostSerial = MostSerial;
     }
 
-    public bool IsSerial(Lease lease) => hasSerialCalls && !lease.HasKey;
+    public bool IsSerial(Lease lease) => hasSerialCalls && (areKeyedCallsSerial || !lease.HasKey);
 
     // False if there are too many, as when a take has expected keys.
     public bool TryAdmitSerial(Lease lease) => FreeSerial > 0 && serial.Add(lease);
