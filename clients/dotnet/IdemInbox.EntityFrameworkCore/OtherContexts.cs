@@ -46,7 +46,8 @@ internal sealed class OtherContexts(DbContext own, IServiceProvider scope)
                 && scoped!.DroppedStates(context, scope, own.ChangeTracker.Entries().Select(entry => entry.Entity)).Length > 0)
                 throw new InvalidOperationException(context.Type == own.GetType()
                     ? $"The handler left unsaved changes in a second instance of {context.Type.Name}. {Remedy} {Option}"
-                    : $"The handler left unsaved changes in {context.Type.Name}. Call its SaveChangesAsync(), because only " +
-                        $"{own.GetType().Name} is saved with the claim. {Option}");
+                    : $"The handler left unsaved changes in {context.Type.Name}. To commit them with the claim, first pass " +
+                        $"the connection and transaction of {own.GetType().Name} to its Database.SetDbConnection() and UseTransaction(), " +
+                        $"and then call its SaveChangesAsync(). Without those, a save commits by itself, and a retry repeats it. {Option}");
     }
 }

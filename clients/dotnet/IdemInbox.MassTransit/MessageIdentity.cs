@@ -12,6 +12,7 @@ internal sealed record MessageIdentity(string Original, int Postponements, strin
 {
     // MassTransit does not pass "MT-" headers on to the messages that a consumer sends.
     private const string Header = "MT-IdemInbox-Claim";
+    private const string NoId = "The message has no id. Have its sender set MessageId to a GUID that is the same in every copy.";
 
     public string Id => Postponements == 0 ? Original : $"{Original}/{Postponements}";
 
@@ -20,7 +21,7 @@ internal sealed record MessageIdentity(string Original, int Postponements, strin
 
     public static MessageIdentity Of(ConsumeContext context, string endpoint) =>
         MarkOf(context, endpoint) is { } mark && Guid.TryParse(mark.Original, out _) ? mark
-            : new($"{context.MessageId ?? throw new InvalidDataException("The message has no id.")}", 0, endpoint);
+            : new($"{context.MessageId ?? throw new InvalidDataException(NoId)}", 0, endpoint);
 
     // A slip keeps its message id and headers from step to step, and may come to the same activity again. Its tracking
     // number alone could be an order's, and used for a second slip.

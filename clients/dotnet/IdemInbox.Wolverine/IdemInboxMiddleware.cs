@@ -82,7 +82,8 @@ public static class IdemInboxMiddleware<TContext> where TContext : DbContext
     {
         if (envelope.Destination is null or { Scheme: "local" })
             return null;
-        var id = SenderIds.Of(envelope) ?? throw new InvalidDataException("The message has no id.");
+        var id = SenderIds.Of(envelope) ?? throw new InvalidDataException(
+            "The message has no id. Have its sender set one that is the same in every copy, or set Envelope.Id in a mapper of your own.");
         var options = InboxOfDbContext.OptionsOf(database);
         var consumer = BusConsumers.Of(options).NameOf(envelope.Destination);
         return new(id, consumer, Convert.ToBase64String(envelope.Data!)) { Schema = options?.Schema };

@@ -39,16 +39,17 @@ public class BusContextTests(PortableEdition edition) : VerdictsBase(edition), I
                     "tries to save" => Record.Exception(() => second.SaveChanges()),
                     "inserts" => second.Database.ExecuteSqlRaw(Edition.Insert(job.Consumer, ++order)),
                     "deletes" => second.Set<Reservation>().Where(row => row.Consumer == job.Consumer).ExecuteDelete(),
-                    "joins" => Join(),
+                    "joins" => Join(second),
+                    "joins the audit" => Join(audit),
                     "audits" => audit.Add(Row()),
                     "saves the audit" => audit.SaveChanges(),
                     _ => (object?)null,
                 };
 
-            IDbContextTransaction? Join()
+            IDbContextTransaction? Join(DbContext other)
             {
-                second.Database.SetDbConnection(own.Database.GetDbConnection());
-                return second.Database.UseTransaction(own.Database.CurrentTransaction!.GetDbTransaction());
+                other.Database.SetDbConnection(own.Database.GetDbConnection());
+                return other.Database.UseTransaction(own.Database.CurrentTransaction!.GetDbTransaction());
             }
         }
     }
@@ -64,7 +65,8 @@ public class BusContextTests(PortableEdition edition) : VerdictsBase(edition), I
     [
         ("reads, saves", "1"), ("joins, adds, saves, inserts", "1 2 3"), ("audits, saves the audit", "1 2"),
         ("adds", "unsaved changes in a second instance of Shop"), ("audits", "unsaved changes in Audit"),
-        ("audits, saves the audit, audits", "unsaved changes in Audit"),
+        ("audits, saves the audit, audits", "SetDbConnection() and UseTransaction()"),
+        ("joins the audit, audits, saves the audit", "1 2"), ("joins the audit, audits, saves the audit, audits", "unsaved changes in Audit"),
         ("adds, saves", Writes), ("adds, tries to save", Writes), ("inserts", Writes), ("deletes", Writes),
     ];
 
@@ -94,7 +96,7 @@ public class BusContextTests(PortableEdition edition) : VerdictsBase(edition), I
 
         foreach (var (steps, outcome) in Plays)
         {
-            var expected = char.IsDigit(outcome[0]) ? outcome : steps.Contains("saves the audit") ? "2" : "";
+            var expected = char.IsDigit(outcome[0]) ? outcome : steps.StartsWith("audits, saves", StringComparison.Ordinal) ? "2" : "";
             Assert.Equal((steps, expected), (steps, await PlayAsync(steps, error => expected == outcome || error.Contains(outcome))));
         }
         host.Services.GetRequiredService<IOptions<IdemInboxOptions>>().Value.AllowUnsavedChanges = true;

@@ -33,6 +33,21 @@ public class StartCheckTests(ChangingEdition edition) : VerdictsBase(edition), I
     }
 
     [Fact]
+    public async Task An_inbox_outside_the_search_path_is_named()
+    {
+        await using var source = NpgsqlDataSource.Create($"{Server.Name};Search Path=public");
+        Func<Claim, Task<Outcome>>[] calls =
+            [claim => source.ProcessAsync(claim, Nothing), claim => source.ActAsync(claim, () => Task.CompletedTask, null)];
+        foreach (var (id, call) in calls.Index())
+        {
+            var error = await Assert.ThrowsAsync<PostgresException>(() => call(new(id, Name)));
+            Assert.Equal((PostgresErrorCodes.UndefinedFunction, true), (error.SqlState, error.WasRaisedByClaim()));
+            Assert.Contains($"Set Schema to '{Edition.Schema}'", error.Message);
+            Assert.Equal(Outcome.Claimed, await call(new(id, Name) { Schema = Edition.Schema }));
+        }
+    }
+
+    [Fact]
     public async Task A_consumer_claims_nothing_until_it_has_its_grants()
     {
         var role = $"app_{Guid.NewGuid():N}";

@@ -21,8 +21,14 @@ public static class ClaimErrors
         }
         catch (PostgresException error)
         {
-            error.Data[Key] = true;
+            error.Mark();
             throw;
         }
+    }
+
+    internal static PostgresException Mark(this PostgresException error)
+    {
+        error.Data[Key] = true;
+        return error;
     }
 }

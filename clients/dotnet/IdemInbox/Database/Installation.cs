@@ -77,8 +77,9 @@ internal sealed record Installation(string Schema, bool IsVisible, bool IsPortab
         if (Passed.ContainsKey(key))
             return;
         var found = await ClaimErrors.MarkAsync(ListAsync(connection, claim.Schema, needs, cancellation));
-        if (found.Find(each => claim.Schema != null || each.IsVisible) is not { } inbox)
+        if (found is [])
             return;
+        var inbox = found.Find(each => claim.Schema != null || each.IsVisible) ?? throw NotOnSearchPath(found);
         inbox.RequireVersion($"Consumer '{claim.Consumer}' cannot claim");
         inbox.RequireGrants();
         Passed[key] = true;
@@ -89,6 +90,11 @@ internal sealed record Installation(string Schema, bool IsVisible, bool IsPortab
         if (Forbidden != null)
             throw new InvalidOperationException($"permission denied for {Forbidden}. Call idem_grant(role, 'application').");
     }
+
+    // It has the type and the code of the error that the claim would raise, which does not name the remedy.
+    private static PostgresException NotOnSearchPath(List<Installation> found) => new PostgresException(
+        $"no inbox is on the search path. Set Schema to {string.Join(" or ", found.Select(inbox => $"'{inbox.Schema}'"))}, " +
+        "on the claim if you create it, or else with AddIdemInbox()", "ERROR", "ERROR", PostgresErrorCodes.UndefinedFunction).Mark();
 
     private static async Task<List<Installation>> ListAsync(
         NpgsqlConnection connection, string? schema, Needs needs, CancellationToken cancellation)
