@@ -46,6 +46,20 @@ public abstract class RunnerActTests(Edition edition, Edition other) : RunnerBas
     }
 
     [Fact]
+    public async Task Each_effect_of_a_message_needs_an_id_of_its_own()
+    {
+        List<Outcome> outcomes = [];
+        await Runner(async (work, cancellation) =>
+        {
+            foreach (var effect in "email sms email".Split())
+                outcomes.Add(await Server.Source.ActAsync(new($"{work.Message.Id}/{effect}", Name + " mail") { Schema = Edition.Schema },
+                    async () => acts++, wasDone: null, cancellation: cancellation));
+        }).HandleAsync(Order(1));
+        Assert.Equal([Outcome.Claimed, Outcome.Claimed, Outcome.Duplicate], outcomes);
+        Assert.Equal(2, acts);
+    }
+
+    [Fact]
     public async Task A_task_that_outlives_its_handler_is_not_inside_it()
     {
         Task<Outcome>? later = null;

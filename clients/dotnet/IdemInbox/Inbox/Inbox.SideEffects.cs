@@ -11,7 +11,10 @@ public static partial class Inbox
     /// A runner's handler should send to an <see cref="InboxEffect"/> instead.
     /// </summary>
     /// <param name="database">The database with the inbox.</param>
-    /// <param name="claim">The message. Use its id and consumer as the other system's idempotency key.</param>
+    /// <param name="claim">
+    /// Identifies this one side effect, so each effect of a message needs its own id or consumer. A second call with the same
+    /// claim returns Duplicate and does nothing. Use the id and the consumer as the other system's idempotency key.
+    /// </param>
     /// <param name="act">The side effect.</param>
     /// <param name="wasDone">
     /// Asks the other system whether an interrupted attempt succeeded. Null leaves that to an operator, who
