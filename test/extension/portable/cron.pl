@@ -47,7 +47,7 @@ like(($apart->psql('postgres', "SET ROLE janitor; $schedule"))[2],
 $apart->safe_psql('postgres', 'GRANT EXECUTE ON FUNCTION cron.schedule_in_database TO janitor');
 
 my $script = $apart->basedir . '/claim.sql';
-append_to_file($script, "SELECT idem_claim(gen_random_uuid(), 'orders')");
+append_to_file($script, "SELECT idem_claim(gen_random_uuid(), 'orders'), idem_complete()");
 # pg_cron starts jobs on the minute.  An earlier consumer would only keep a core busy.
 $apart->safe_psql('postgres', 'SELECT pg_sleep(50 - extract(second FROM now()))');
 my $consumer = IPC::Run::start([ 'pgbench', '-n', '-M', 'prepared', '-T', '600', '-f', $script, $apart->connstr('shop') ]);
