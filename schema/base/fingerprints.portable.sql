@@ -21,11 +21,12 @@ BEGIN
 		WITH RECURSIVE layer(part) AS (
 			SELECT payload UNION ALL SELECT jsonb_array_elements(jsonb_path_query_array(part, 'strict $.**{1000}')) FROM layer)
 		SELECT sum(digits) FILTER (WHERE digits > 32) INTO long_digits
-		FROM (SELECT jsonb_array_elements(jsonb_path_query_array(part, 'strict $.**{0 to 999} ? (@.type() == "number")'))::numeric
-			  FROM layer) numbers(number),
-			 LATERAL (SELECT get_byte(numeric_send(number), 2), get_byte(numeric_send(number), 3)) weight(high, low),
-			 LATERAL (SELECT scale(number) + CASE WHEN high < 128 THEN 4 * (256 * high + low) ELSE 0 END) d(digits)
-		WHERE scale(number) > 16 OR abs(number) >= 1e16;
+		FROM (SELECT scale(number), numeric_send(number)
+			  FROM (SELECT jsonb_array_elements(jsonb_path_query_array(part, 'strict $.**{0 to 999} ? (@.type() == "number")'))::numeric
+					FROM layer) numbers(number)
+			  WHERE scale(number) > 16 OR abs(number) >= 1e16 OFFSET 0) long(decimals, sent),
+			 LATERAL (SELECT get_byte(sent, 2), get_byte(sent, 3)) weight(high, low),
+			 LATERAL (SELECT decimals + CASE WHEN high < 128 THEN 4 * (256 * high + low) ELSE 0 END) d(digits);
 		IF long_digits > 16777216 THEN
 			RAISE program_limit_exceeded USING MESSAGE = 'the payload argument is too large as text',
 				DETAIL = 'Its numbers print as more than 16 MB.',
