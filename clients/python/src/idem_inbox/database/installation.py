@@ -50,7 +50,8 @@ class Installation(NamedTuple):
         """Raises no UsageError, because a deployment may grant them a moment later."""
         if self.forbidden:
             raise PermissionError(f"permission denied for {self.forbidden}."
-                                  " Call idem_grant(role, 'application').")
+                                  " Call idem_grant(role, 'application')."
+                                  " On Citus, connect to the coordinator.")
 
 
 def _numbers(version: str) -> list[int]:
