@@ -18,8 +18,7 @@ citus_settings()
         printf '%s\n' "citus.enable_version_checks = off" "columnar.enable_version_checks = off"
     fi
     cat "$IDEM_SANDBOX/load.conf"
-    printf '%s\n' "shared_preload_libraries = 'citus, idem_inbox'" \
-        "citus.enable_statistics_collection = off" \
+    printf '%s\n' "citus.enable_statistics_collection = off" \
         "listen_addresses = ''" "unix_socket_directories = '$1'" \
         "citus.local_hostname = '$1'" "citus.node_conninfo = 'sslmode=disable'"
 }

@@ -28,12 +28,13 @@ def run(*command):
 
 
 class Node:
-    def __init__(self, port):
+    def __init__(self, port, preload="citus"):
         self.port, self.database = port, "postgres"
         self.data = SANDBOX / f"node{port}"
         run("initdb", "-D", self.data, "-U", "postgres", "-A", "trust", "-E", "UTF8", "-N")
         with open(self.data / "postgresql.conf", "a") as conf:
-            conf.write(f"include '{SANDBOX}/citus.conf'\nport = {port}\n{SETTINGS}")
+            conf.write(f"include '{SANDBOX}/citus.conf'\nport = {port}\n{SETTINGS}\n")
+            conf.write(f"shared_preload_libraries = '{preload}'\n")
         self.start()
 
     def start(self):

@@ -4,7 +4,8 @@ from cluster import TOP, Cluster, Node
 
 @pytest.fixture(scope="session")
 def nodes():
-    started = [Node(port) for port in (5001, 5002, 5003)]
+    """Preloading the inbox is optional, so only one node does it."""
+    started = [Node(5001), Node(5002, preload="citus, idem_inbox"), Node(5003)]
     for node in started:
         node.rows("CREATE ROLE app LOGIN; CREATE ROLE owner LOGIN; CREATE ROLE backup LOGIN")
     return started

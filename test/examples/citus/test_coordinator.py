@@ -68,6 +68,7 @@ def test_a_deadlock_across_nodes_is_resolved(cluster):
             connection.execute(first)
             halfway.wait()
             connection.execute(second)
+            connection.execute("SELECT idem_complete()")
 
     with ThreadPoolExecutor(2) as pool:
         both = [pool.submit(transact, claim, update), pool.submit(transact, update, claim)]
@@ -204,13 +205,18 @@ def test_the_portable_edition_refuses_distributed_records(empty):
         inbox = Inbox(connection, "billing", fingerprint="none")
         for n in range(20):  # until the plans are cached
             inbox.process(Message(n), lambda tx, message: None)
-        coordinator.rows("SELECT create_distributed_table('idem_record', 'message_id')")
+        distribute = "SELECT create_distributed_table('idem_record', 'message_id')"
+        with pytest.raises(psycopg.Error, match="because it has triggers"):
+            coordinator.rows(distribute)
+        coordinator.rows(f"SET citus.enable_unsafe_triggers = on; {distribute}")
         assert "must not be managed" in str(inbox.process(Message(1), pay).error)
 
         [(hint,)] = coordinator.rows("SELECT hint FROM idem_health() h WHERE h.check = 'citus'")
         coordinator.rows(hint)
         coordinator.psql(*install)
         assert inbox.process(Message(1), pay).outcome == "duplicate"
+    with pytest.raises(psycopg.Error, match="did not complete"):
+        coordinator.rows("SELECT idem_claim('alone', 'billing')")
     assert coordinator.rows("SELECT * FROM idem_health() WHERE status = 'error'") == []
 
 

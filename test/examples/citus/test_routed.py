@@ -1,4 +1,5 @@
 """examples/citus: an inbox on each node, with claims routed to the shard."""
+import psycopg
 import pytest
 from cluster import SANDBOX, TOP, run
 
@@ -25,6 +26,18 @@ def test_an_ordinary_role_claims_through_every_node(routed):
     assert outcomes == ["claimed", "duplicate"]
 
 
+def test_a_completion_must_be_routed_too(routed):
+    with pytest.raises(psycopg.Error, match="could not commit"):
+        routed.coordinator.rows("""
+            BEGIN;
+            SELECT idem_claim('m', 'inventory.reserve-stock') FROM stock_item WHERE title = 'Dune';
+            INSERT INTO reservation VALUES (1, 'Dune', 1);
+            SELECT idem_complete();
+            COMMIT""")
+    assert reserve(routed.coordinator, "m") == "claimed"
+    assert routed.coordinator.value("SELECT count(*) FROM reservation") == 1
+
+
 def test_a_grant_that_fails_is_reported(empty):
     output = empty.coordinator.psql("-v", "role=typo", "-f", EXAMPLES / "cluster.sql")
     assert output.count('|f|ERROR:  role "typo" does not exist') == 2
@@ -32,8 +45,9 @@ def test_a_grant_that_fails_is_reported(empty):
 
 def test_the_inbox_gets_its_own_schema(empty):
     empty.coordinator.psql("-v", "role=app", "-f", EXAMPLES / "cluster.sql")
-    assert empty.worker.rows("SELECT inbox.idem_claim('m', 'inventory.reserve-stock')",
-                             user="app") == [("claimed",)]
+    assert empty.worker.rows(
+        "SELECT inbox.idem_claim('m', 'inventory.reserve-stock'), inbox.idem_complete()",
+        user="app") == [("claimed", True)]
 
 
 def test_a_shard_moves_after_carry(routed):
@@ -50,8 +64,9 @@ def test_a_shard_moves_after_carry(routed):
 
     assert [reserve(coordinator, each) for each in ("m", "new")] == ["duplicate", "claimed"]
     assert coordinator.value("SELECT count(*) FROM reservation") == 2
-    assert coordinator.value("""SELECT idem_claim_retry('bad', 'inventory.reserve-stock')
-                                FROM stock_item WHERE title = 'Dune'""") == "claimed"
+    assert coordinator.rows("""
+        SELECT idem_claim_retry('bad', 'inventory.reserve-stock'), idem_complete()
+        FROM stock_item WHERE title = 'Dune'""") == [("claimed", True)]
     assert spare.rows("TABLE idem_attention") == []
 
 
