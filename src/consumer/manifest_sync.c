@@ -54,6 +54,25 @@ trigger_data(FunctionCallInfo fcinfo, const char *function)
 	return (const TriggerData *) fcinfo->context;
 }
 
+/* Whether an entry says nothing new about its consumer, which may be NULL. */
+static bool
+agrees(const IdemManifestEntry *entry, const IdemManifestEntry *consumer)
+{
+	if (consumer == NULL)
+		return entry->removed;
+	return !entry->removed && strcmp(entry->name, consumer->name) == 0 &&
+		entry->renew == consumer->renew &&
+		IDEM_STATED_RETENTION(entry) == IDEM_STATED_RETENTION(consumer);
+}
+
+/* As after idem_age(), which must not discard what loaded entries state. */
+static bool
+has_only_aged(const IdemManifestEntry *before, const IdemManifestEntry *after)
+{
+	return after->since < before->since && !TIMESTAMP_IS_NOEND(before->since) &&
+		after->id == before->id && agrees(before, after);
+}
+
 /*
  * idem_note_consumer() → trigger
  *
@@ -72,9 +91,14 @@ idem_note_consumer(PG_FUNCTION_ARGS)
 		return PointerGetDatum(NULL);
 
 	if (TRIGGER_FIRED_FOR_ROW(trigger->tg_event))
-		idem_manifest_replace(idem_consumer_entry(table, trigger->tg_trigtuple),
-							  TRIGGER_FIRED_BY_UPDATE(trigger->tg_event)
-							  ? idem_consumer_entry(table, trigger->tg_newtuple) : NULL);
+	{
+		const IdemManifestEntry *before = idem_consumer_entry(table, trigger->tg_trigtuple);
+		const IdemManifestEntry *after = TRIGGER_FIRED_BY_UPDATE(trigger->tg_event)
+		? idem_consumer_entry(table, trigger->tg_newtuple) : NULL;
+
+		if (after == NULL || !has_only_aged(before, after))
+			idem_manifest_replace(before, after);
+	}
 	else if (TRIGGER_FIRED_BY_TRUNCATE(trigger->tg_event) && idem_manifest_lock(true))
 	{
 		foreach(lc, idem_manifest_entries(IDEM_NO_CONSUMER, NULL, NULL))
@@ -115,17 +139,6 @@ write_policy(Relation table, const IdemManifestEntry *consumer)
 	ereport(LOG,
 			(errmsg("consumer \"%s\" takes over the longer retention of restored data",
 					consumer->name)));
-}
-
-/* Whether an entry says nothing new about its consumer, which may be NULL. */
-static bool
-agrees(const IdemManifestEntry *entry, const IdemManifestEntry *consumer)
-{
-	if (consumer == NULL)
-		return entry->removed;
-	return !entry->removed && strcmp(entry->name, consumer->name) == 0 &&
-		entry->renew == consumer->renew &&
-		IDEM_STATED_RETENTION(entry) == IDEM_STATED_RETENTION(consumer);
 }
 
 /* False after a load, until its entries have been checked and merged. */
