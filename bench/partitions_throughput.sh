@@ -9,6 +9,7 @@
 
 declare -A new_ids=([uuid4]=$new_id [uuid7]="uuid7_now(:m)")
 
+# shellcheck disable=SC2119
 own_server
 start_own
 create_work
