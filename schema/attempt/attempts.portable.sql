@@ -8,7 +8,7 @@ DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_begin', max_wait IS NOT NULL);
 	id text := @id@;
 BEGIN
-	PERFORM @schema@._idem_deadline('lease', lease);
+	PERFORM @schema@._idem_deadline('lease', lease), @schema@._idem_citus_forbids_claims();
 	SELECT * INTO outcome, attempt FROM @schema@._idem_decide(c, id, @schema@._idem_check_fingerprint(fingerprint),
 		'begin', @schema@._idem_deadline('max_wait', max_wait), lease);
 END $$;

@@ -38,13 +38,16 @@ BEGIN
 		HINT = 'Run the commands that idem_health() shows, then call idem_use_citus().';
 END $$;
 
--- Citus copies the functions to its workers, but not the tables.  There, this raises an
--- error that has a remedy; elsewhere the planner replaces it with false.
-CREATE OR REPLACE FUNCTION @schema@._idem_refuse_worker() RETURNS bool
+-- Raises an error that has a remedy on a cluster that is not set up, and on a worker, to which
+-- Citus copies the functions but not the tables.  Elsewhere the planner replaces it with false.
+CREATE OR REPLACE FUNCTION @schema@._idem_citus_forbids_claims() RETURNS bool
 LANGUAGE plpgsql IMMUTABLE @settings@ AS $$
 BEGIN
-	IF to_regclass('@schema@.idem_record') IS NULL AND @schema@._idem_has_citus() THEN
-		PERFORM @schema@._idem_require_coordinator();
+	IF @schema@._idem_has_citus() THEN
+		IF to_regclass('@schema@.idem_record') IS NULL THEN
+			PERFORM @schema@._idem_require_coordinator();
+		END IF;
+		PERFORM @schema@._idem_require_citus_setup();
 	END IF;
 	RETURN false;
 END $$;

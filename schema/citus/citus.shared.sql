@@ -100,6 +100,23 @@ BEGIN
 	  AND (d.partmethod <> 'n' OR d.colocationid <> 0);		-- not a table of the coordinator
 END $$;
 
+-- In a database with Citus, refuses a claim that might not commit with its work.  Returns
+-- whether the cluster is set up for an inbox, which it need not be while it has no nodes.
+CREATE OR REPLACE FUNCTION @private@._idem_require_citus_setup() RETURNS bool
+LANGUAGE plpgsql STABLE SECURITY DEFINER @settings@ AS $$
+BEGIN
+	PERFORM @private@._idem_require_own_code();
+	IF NOT EXISTS (SELECT FROM pg_dist_node) THEN
+		RETURN false;
+	ELSIF @private@._idem_citus_table() IS NULL AND NOT EXISTS (SELECT FROM @private@._idem_shard_triggers()) THEN
+		RAISE object_not_in_prerequisite_state USING
+			MESSAGE = 'the inbox is not set up for Citus',
+			DETAIL = 'A crash, or a claim on another node, could repeat a message.',
+			HINT = format('As the inbox''s owner, run SELECT %s.idem_use_citus() on the coordinator.', @home@);
+	END IF;
+	RETURN true;
+END $$;
+
 -- What is unsafe whether or not idem_use_citus() has been called.
 CREATE OR REPLACE FUNCTION @private@._idem_health_distributed(
 	OUT status text, OUT detail text, OUT hint text)
@@ -164,8 +181,7 @@ BEGIN
 			'Each node has its own inbox, which does not follow a shard that is moved.', NULL;
 	ELSIF EXISTS (SELECT FROM pg_dist_node) THEN
 		RETURN QUERY SELECT 'error',
-			'The inbox is not set up for Citus, so a crash or a claim on another node '
-			'can repeat a message.', set_up;
+			'Claims are refused, because the inbox is not set up for Citus.', set_up;
 	END IF;
 END $$;
 

@@ -25,7 +25,8 @@ DECLARE
 	ignored text;		-- an assignment costs less than PERFORM
 BEGIN
 	-- A first message needs no counts, and without them its completion takes the fast path.
-	IF kind = 'm' AND (current_setting('@ledger@', true) <> '' OR current_setting('@ledger@_keys', true) <> '') IS NOT TRUE THEN
+	IF NOT @schema@._idem_citus_forbids_claims() AND kind = 'm' AND
+	   (current_setting('@ledger@', true) <> '' OR current_setting('@ledger@_keys', true) <> '') IS NOT TRUE THEN
 		ignored := set_config('@ledger@_keys', ARRAY[kind, consumer, id]::text, true);
 		RETURN;
 	END IF;
@@ -53,7 +54,7 @@ BEGIN
 		PERFORM set_config(concat('@ledger@_keys', nullif(part, 0)), string_agg(ARRAY['m', consumer, id]::text, ','), true)
 		FROM unnest(ids[1000 * part + 1 : (part + 1) * 1000]) id;
 	END LOOP;
-	IF total > 1 THEN
+	IF NOT @schema@._idem_citus_forbids_claims() AND total > 1 THEN
 		PERFORM @schema@._idem_save_ledger(ROW(total, 0, total, total, 0, 0)::@schema@._idem_counts);
 	END IF;
 END $$;

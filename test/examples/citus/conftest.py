@@ -1,3 +1,4 @@
+import psycopg
 import pytest
 from cluster import TOP, Cluster, Node
 
@@ -40,6 +41,8 @@ def cluster(empty, edition):
         owner, install = "owner", ["-f", TOP / "portable/idem_inbox.sql"]
     coordinator.psql(*install, user=owner)
     assert coordinator.health()[0] == "error"
+    with pytest.raises(psycopg.Error, match="not set up for Citus"):
+        coordinator.rows("SELECT idem_claim('early', 'billing'), idem_complete()", user=owner)
     coordinator.rows("""SELECT idem_use_citus(), idem_use_citus(), idem_grant('app', 'consumer'),
                                idem_register('billing', owner => 'app')""", user=owner)
     assert coordinator.health()[0] == "ok"

@@ -99,9 +99,16 @@ foreach my $edition ('extension', 'portable')
 
 	create_stubs();
 	like(health(), qr/^ok/, 'Citus without nodes is harmless');
+	is(joins("SELECT idem_claim('early', 'c')"), 0, 'so claims go on');
 	sql('INSERT INTO pg_dist_node VALUES (1)');
 	like(health(), qr/^error.*not set up.*idem_use_citus/, 'with nodes, it needs the setup');
-	is(joins("SELECT idem_claim('early', 'c')"), 0, 'claims go on meanwhile');
+	like(error_of("SET ROLE app; SELECT $_"),
+		qr/not set up for Citus.*HINT: .*SELECT public.idem_use_citus\(\)/s, "until then, it refuses $_")
+	  foreach "idem_claim('x', 'c')", "idem_claim('x', 'c', max_wait => '1 s')",
+	  "idem_claim_strict('x', 'c')", "idem_claim_many(ARRAY['x', 'y'], 'c')",
+	  "idem_claim_position('x', 1, 'c')", "idem_claim_positions('x', '{1, 2}', 'c')",
+	  "idem_claim_in_order('x', 'c', 'k')", "idem_deliver('x', 'c', 'x')", "idem_begin('x', 'c')";
+	is(error_of("SELECT idem_setup('{d}', guards => false), idem_import('x', 'd')"), '', 'but a migration may call it last');
 
 	like(error_of('SET ROLE app; SELECT idem_use_citus()'), qr/permission denied/, 'not for consumers');
 	sql('ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO app; SELECT idem_use_citus()');
@@ -180,16 +187,20 @@ sql(q{
 	CALL distribute('work')});
 like(health(), qr/^error\|Trigger claimed on public.work/, 'a trigger that expects claims on workers');
 sql('DROP SCHEMA idem_inbox_citus CASCADE');
+sql('INSERT INTO pg_dist_node VALUES (1)');
 like(health(), qr/^ok\|Each node has its own inbox/, 'is how an inbox per node is recognized');
+is(sql("SELECT idem_claim('routed', 'c')"), 'claimed', 'whose claims are accepted');
 like(error_of('SELECT idem_use_citus()'), qr/after carrying/, 'which the setup does not abandon');
 
 sql(q{
 	DROP TABLE work;
-	INSERT INTO pg_dist_node VALUES (1);
+	DELETE FROM pg_dist_node;
 	CREATE SCHEMA idem_inbox_citus AUTHORIZATION app CREATE TABLE idem_citus (n int);
 	SELECT citus_add_local_table_to_metadata('idem_inbox_citus.idem_citus')});
 is(joins("SELECT idem_claim('y', 'c')"), 0, "another role's table of that name is left alone");
+sql('INSERT INTO pg_dist_node VALUES (1)');
 like(health(), qr/^error.*not set up/, 'and does not count');
+like(error_of("SELECT idem_claim('z', 'c')"), qr/not set up for Citus/, 'for a claim either');
 like(error_of('SELECT idem_use_citus()'), qr/belongs to role app/, 'the setup names that role');
 
 sql('REVOKE ALL ON FUNCTION idem_health_citus() FROM monitor');
