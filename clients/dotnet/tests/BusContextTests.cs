@@ -33,7 +33,7 @@ public class BusContextTests(PortableEdition edition) : VerdictsBase(edition), I
             foreach (var step in job.Steps.Split(", "))
                 _ = step switch
                 {
-                    "reads" => second.Set<Reservation>().Take(1).ToList(),
+                    "reads" => second.Set<Reservation>().Where(row => row.Consumer == job.Consumer).ToList(),
                     "adds" => second.Add(Row()),
                     "saves" => second.SaveChanges(),
                     "tries to save" => Record.Exception(() => second.SaveChanges()),
@@ -97,7 +97,9 @@ public class BusContextTests(PortableEdition edition) : VerdictsBase(edition), I
         foreach (var (steps, outcome) in Plays)
         {
             var expected = char.IsDigit(outcome[0]) ? outcome : steps.StartsWith("audits, saves", StringComparison.Ordinal) ? "2" : "";
-            Assert.Equal((steps, expected), (steps, await PlayAsync(steps, error => expected == outcome || error.Contains(outcome))));
+            var orders = await PlayAsync(steps, error => expected == outcome || error.Contains(outcome));
+            Assert.True(orders == expected,
+                $"'{steps}' wrote '{orders}', not '{expected}'. {Logged.FirstOrDefault(line => line.Level == LogLevel.Error)}");
         }
         host.Services.GetRequiredService<IOptions<IdemInboxOptions>>().Value.AllowUnsavedChanges = true;
         Assert.Equal("1 2", await PlayAsync("adds, saves, audits", _ => false));
