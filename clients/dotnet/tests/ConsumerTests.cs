@@ -1,8 +1,10 @@
 // What Consumer.cs tells the broker. The end-to-end tests kill it and send it bad messages.
+using System.Collections.Concurrent;
 using System.Diagnostics;
 using Bookstore;
 using IdemInbox;
 using Microsoft.Extensions.Diagnostics.HealthChecks;
+using Microsoft.Extensions.Logging;
 using Microsoft.Extensions.Logging.Abstractions;
 using Npgsql;
 
@@ -10,10 +12,23 @@ public class ConsumerTests(Database test)
 {
     const string Order = """{"data": {"order_id": 1, "title": "Dune", "copies": 2}}""";
 
-    static Consumer Start(TestQueue queue, Handler handle, ushort atOnce = 1)
+    sealed class Warnings : ConcurrentQueue<Exception?>, ILogger<Consumer>
+    {
+        public IDisposable? BeginScope<TState>(TState state) where TState : notnull => null;
+
+        public bool IsEnabled(LogLevel logLevel) => logLevel == LogLevel.Warning;
+
+        public void Log<TState>(LogLevel logLevel, EventId eventId, TState state, Exception? exception, Func<TState, Exception?, string> formatter)
+        {
+            if (IsEnabled(logLevel))
+                Enqueue(exception);
+        }
+    }
+
+    static Consumer Start(TestQueue queue, Handler handle, ushort atOnce = 1, ILogger<Consumer>? log = null)
     {
         var consumer = new Consumer(
-            TestQueue.BrokerOfConsumers, queue.Name, handle, NullLogger<Consumer>.Instance, atOnce, schema: "public");
+            TestQueue.BrokerOfConsumers, queue.Name, handle, log ?? NullLogger<Consumer>.Instance, atOnce, schema: "public");
         _ = consumer.StartAsync(default);
         return consumer;
     }
@@ -151,10 +166,12 @@ public class ConsumerTests(Database test)
     public async Task Queue_goes_and_comes_back()
     {
         await using var queue = await TestQueue.CreateAsync();
-        using var consumer = Start(queue, Handlers.WithNpgsql(test.Source));
+        var warnings = new Warnings();
+        using var consumer = Start(queue, Handlers.WithNpgsql(test.Source), log: warnings);
         await queue.PublishAsync("1", Order);
         await Wait.UntilAsync(async () => await Reservations(queue) == 1);
         await queue.DeleteAsync();
+        await Wait.UntilAsync(async () => !warnings.IsEmpty);
         await queue.DeclareAsync();
         await queue.PublishAsync("2", Order);
         await Wait.UntilAsync(async () => await Reservations(queue) == 2);
