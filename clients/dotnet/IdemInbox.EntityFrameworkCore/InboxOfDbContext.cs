@@ -67,16 +67,18 @@ public static class InboxOfDbContext
         using var trace = InboxTrace.Start(claim);
         await using var transaction = await ContextTransaction.BeginAsync(context, cancellation);
         var outcome = await transaction.ClaimAsync(claim, cancellation);
+        var (connection, lateWrites) = (transaction.Connection, new LateWrites());
         try
         {
             if (outcome == Outcome.Claimed)
-                using (new ActGuard(claim, transaction.Connection))
-                    await work(transaction);
+                using (new ActGuard(claim, connection))
+                    await lateWrites.WatchAsync(() => work(transaction));
             await transaction.CommitAsync(cancellation);
         }
         catch
         {
             ContextPools.Withdraw(context);
+            lateWrites.Refuse(context, connection);
             throw;
         }
         return trace.Record(outcome);

@@ -88,6 +88,50 @@ public class LateWriteTests(PortableEdition edition) : RunnerBase(edition)
         Assert.Same(Borrow(), Borrow());
     }
 
+    [Theory]
+    [InlineData("adds", false)]
+    [InlineData("adds", true)]
+    [InlineData("saves", false)]
+    [InlineData("inserts", false)]
+    public async Task A_kept_context_serves_its_owner_but_no_task_of_a_failed_try(string step, bool isDuringNextMessage)
+    {
+        await using var context = new BookstoreContext(new DbContextOptionsBuilder().UseNpgsql(Server.Name).Options);
+        Claim Message(int order) => new(order, Name) { Schema = Edition.Schema };
+        void Add(int order) => context.Add(new Reservation { Consumer = Name, OrderId = order, Title = "Dune" });
+        var (gate, late) = (new TaskCompletionSource(), Task.CompletedTask);
+        async Task WriteLateAsync()
+        {
+            if (step == "saves")
+                Add(1);
+            await gate.Task;
+            if (step == "adds")
+                Add(1);
+            await (step == "inserts" ? context.Database.ExecuteSqlRawAsync(Edition.Insert(Name, 1)) : context.SaveChangesAsync());
+        }
+        async Task LetItWriteAsync()
+        {
+            gate.SetResult();
+            Assert.Contains("work that has failed", (await Assert.ThrowsAsync<InvalidOperationException>(() => late)).Message);
+        }
+
+        await Assert.ThrowsAsync<FormatException>(() => context.ProcessAsync(Message(1), () =>
+        {
+            late = WriteLateAsync();
+            throw new FormatException();
+        }));
+        if (!isDuringNextMessage)
+            await LetItWriteAsync();
+        context.ChangeTracker.Clear();
+        await context.ProcessAsync(Message(2), () =>
+        {
+            Add(2);
+            return isDuringNextMessage ? LetItWriteAsync() : Task.CompletedTask;
+        });
+        Add(3);
+        await context.SaveChangesAsync();
+        Assert.Equal("2 3", await Orders());
+    }
+
     // Npgsql keeps a spare object for a session's transactions, which the second failure would bring back.
     [Theory]
     [InlineData(false)]
