@@ -3,6 +3,7 @@ using System.ComponentModel.DataAnnotations.Schema;
 using System.Data.Common;
 using Microsoft.EntityFrameworkCore;
 using Microsoft.EntityFrameworkCore.Diagnostics;
+using Microsoft.Extensions.DependencyInjection;
 using Npgsql;
 
 namespace Packages;
@@ -72,6 +73,19 @@ public abstract class CSharpGuideTests(Edition edition) : OutageBase(edition)
         await Assert.ThrowsAsync<InvalidOperationException>(() => ReserveAsync(shop, 1));
         await shop.SaveChangesAsync();
         Assert.Equal("2", await Orders());
+    }
+
+    [Fact]
+    public async Task A_pooled_context_is_refused_and_one_from_its_options_is_not()
+    {
+        await using var services = new ServiceCollection()
+            .AddDbContextPool<Shop>(options => options.UseNpgsql(SettingsFor(""))).BuildServiceProvider();
+        await using var scope = services.CreateAsyncScope();
+        var refusal = await Assert.ThrowsAsync<InvalidOperationException>(
+            () => ReserveAsync(scope.ServiceProvider.GetRequiredService<Shop>(), 1));
+        Assert.Contains("not from a pool", refusal.Message);
+        await using var shop = new Shop(services.GetRequiredService<DbContextOptions<Shop>>());
+        Assert.Equal((true, "1"), (await ReserveAsync(shop, 1), await Orders()));
     }
 
     [Theory]
