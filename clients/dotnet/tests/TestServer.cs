@@ -1,4 +1,5 @@
 using System.Globalization;
+using System.Runtime.CompilerServices;
 using Npgsql;
 
 // The PostgreSQL server that libpq's variables name. The tests create databases of their own on it.
@@ -12,6 +13,10 @@ static class TestServer
         Username = Variable("PGUSER"),
         Database = database,
     }.ConnectionString;
+
+    // The tests reach no other host, also if they run without make.
+    [ModuleInitializer]
+    public static void TurnTelemetryOff() => Environment.SetEnvironmentVariable("MASSTRANSIT_USAGE_TELEMETRY", "false");
 
     public static string? Variable(string name) =>
         Environment.GetEnvironmentVariable(name) is { Length: > 0 } value ? value : null;
