@@ -271,6 +271,16 @@ async function inTestTransaction(database) {
   return pool;
 }
 
+testPool("a test's transaction survives tryOnce() on a node-postgres that does not tell its status", async (world) => {
+  const pool = await inTestTransaction(world.database);
+  const client = await pool.connect();
+  client.getTransactionStatus = undefined;
+  await client.query("INSERT INTO effect VALUES ('fixture')");
+  client.release();
+  await world.runner((tx) => tx.query(WRITE), { slots: 1 }, fromPool(pool)).tryOnce({ id: 'a' });
+  assert.deepEqual([(await pool.query('SELECT effects()')).rows, await world.effects()], [[{ effects: ['a', 'fixture'] }], []]);
+});
+
 testPool("only tryOnce() runs inside a test's transaction", async (world) => {
   const adapter = fromPool(await inTestTransaction(world.database));
   const runner = world.runner(async (tx, { send }) => {

@@ -80,6 +80,21 @@ def test_spans_follow_the_messaging_conventions(world):
         "idem_inbox.messages.errors.RetryLater", None, "OSError", None]
 
 
+def test_an_effect_continues_the_trace(world):
+    spans = []
+
+    def handler(_tx, message):
+        message.send("email", "", {"traceparent": traceparent(SENDER)})
+
+    effects = {"email": lambda _: spans.append(trace.get_current_span())}
+    with Runner(APP, world.consumer, handler, effects=effects) as runner:
+        runner.handle(Message("a"))
+        wait_until(lambda: spans)
+    [span] = spans
+    assert span.get_span_context().trace_id == TRACE
+    assert (span.parent.span_id, span.kind.name) == (SENDER, "PRODUCER")
+
+
 def test_a_current_span_stays_the_parent_unless_the_message_has_another_trace(world):
     parents = []
     runner = Runner(APP, world.consumer,

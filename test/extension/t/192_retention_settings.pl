@@ -89,6 +89,13 @@ await_step() foreach 1, 2;
 is(records($node, 'postgres'), 3, "the worker keeps a record for as long as another role's setting says");
 sql('ALTER ROLE "The job" RESET ALL');
 
+foreach my $scope ('', 'IN DATABASE postgres')
+{
+	sql(qq{ALTER ROLE ops $scope SET work_mem = '8MB'; ALTER ROLE "The job" $scope SET $setting});
+	like(messages($shorten), qr/keeps the retention at 90 days/, "a role's value counts beside another role's settings $scope");
+	sql(qq{ALTER ROLE ops $scope RESET ALL; ALTER ROLE "The job" $scope RESET ALL});
+}
+
 sql("ALTER DATABASE postgres SET $setting");
 my $pooled = $node->background_psql('postgres');
 sql('ALTER DATABASE postgres RESET ALL');
