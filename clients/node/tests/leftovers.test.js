@@ -48,6 +48,29 @@ testPool('no transaction commits a leftover, even if that began during the wait 
   assert.deepEqual([await world.effects(), world.logged], [Object.keys(calls).sort(), []]);
 });
 
+testPool("nor does an adapter's own repetition of the work", async (world) => {
+  const pool = newPool(world.database, { max: 1 });
+  const adapter = ownAdapter(pool);
+  let hasConflict = false;
+  const calls = callsOf(world, {
+    ...adapter,
+    async transaction(work) {
+      if (hasConflict) {
+        hasConflict = false;
+        await assert.rejects(adapter.transaction((tx) => work(tx).then(() => tx.query('SELECT 1 / 0'))));
+        await leave(pool, ABANDONED);
+      }
+      return adapter.transaction(work);
+    },
+  });
+  for (const name of ['handle', 'process']) {
+    await calls[name](`first ${name}`);
+    hasConflict = true;
+    await calls[name](name);
+  }
+  assert.deepEqual(await world.effects(), ['first handle', 'first process', 'handle', 'process']);
+});
+
 testPool('no handler runs in a leftover that has written nothing', async (world) => {
   const pool = newPool(world.database, { max: 1 });
   const calls = callsOf(world, ownAdapter(pool),
