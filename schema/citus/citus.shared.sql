@@ -181,7 +181,7 @@ BEGIN
 			'Each node has its own inbox, which does not follow a shard that is moved.', NULL;
 	ELSIF EXISTS (SELECT FROM pg_dist_node) THEN
 		RETURN QUERY SELECT 'error',
-			'Claims are refused, because the inbox is not set up for Citus.', set_up;
+			'The inbox is not set up for Citus, so claims are refused.', set_up;
 	END IF;
 END $$;
 

@@ -203,13 +203,14 @@ def test_the_portable_edition_refuses_distributed_records(empty):
     coordinator.psql(*install)
     with coordinator.connect() as connection:
         inbox = Inbox(connection, "billing", fingerprint="none")
-        for n in range(20):  # until the plans are cached
-            inbox.process(Message(n), lambda tx, message: None)
+        coordinator.rows("SELECT idem_import('1', 'billing')")
         distribute = "SELECT create_distributed_table('idem_record', 'message_id')"
         with pytest.raises(psycopg.Error, match="because it has triggers"):
             coordinator.rows(distribute)
         coordinator.rows(f"SET citus.enable_unsafe_triggers = on; {distribute}")
-        assert "must not be managed" in str(inbox.process(Message(1), pay).error)
+        assert "not set up for Citus" in str(inbox.process(Message(1), pay).error)
+        with pytest.raises(psycopg.Error, match="idem_record is managed by Citus"):
+            coordinator.rows("SELECT idem_use_citus()")
 
         [(hint,)] = coordinator.rows("SELECT hint FROM idem_health() h WHERE h.check = 'citus'")
         coordinator.rows(hint)
