@@ -38,6 +38,8 @@ step second_processes
 		  RETURNING outcome)
 	INSERT INTO effect SELECT 'second' FROM claim WHERE outcome = 'claimed';
 }
+# If the third claims first, the second waits again.  This step waits for its end.
+step second_done		{ }
 
 session third
 step third_processes
@@ -88,4 +90,4 @@ permutation second_begin first_begin first_claim first_works first_commit second
 
 # three copies at once
 permutation first_begin first_claim first_works second_processes third_processes(second_processes) first_commit outcomes
-permutation first_begin first_claim first_works second_processes third_processes(second_processes) first_rollback outcomes
+permutation first_begin first_claim first_works second_processes third_processes(second_processes) first_rollback second_done outcomes
