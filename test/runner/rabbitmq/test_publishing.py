@@ -95,7 +95,9 @@ def test_a_return_and_a_refusal_find_their_messages(language, publisher, start):
                for name in [out.name, "nowhere", out.name, full.name] * 50]
     start(language, out.name, relay=True, publisher=publisher)
 
-    eventually(lambda: out.unsent("failures"), dict.fromkeys(ids[1::2], 1))
+    # A try is counted when it begins, and its error is stored later.
+    eventually(lambda: out.unsent("ARRAY[failures, (error IS NOT NULL)::int]"),
+               {name: [1, 1] for name in ids[1::2]})
     errors = out.unsent("error")
     assert {name for name in errors if "mandatory" in errors[name].lower()} == set(ids[1::4])
     assert sorted(out.drain()) == sorted(ids[::2])
