@@ -15,6 +15,8 @@ SELECT * FROM idem_unsent_next('c');
 SELECT idem_resolve('m', 'c', 'dismiss');
 \echo :LAST_ERROR_SQLSTATE
 RESET ROLE;
+SELECT * FROM idem_filter_rows();
+SELECT idem_filter_denies(1, 'c', 'm');
 
 DROP EXTENSION idem_inbox;
 DROP OWNED BY regress_idem_retired;

@@ -181,6 +181,11 @@ sub test_triggers
 	is(sql("BEGIN; $maintain SELECT DISTINCT relation FROM audit; ROLLBACK"), "5\nidem_ring", "the owner's own trigger then runs");
 	sql("DROP TRIGGER audit ON idem_ring; $revoke");
 
+	sql('CREATE TRIGGER idem_guard BEFORE INSERT ON idem_letter FOR EACH ROW EXECUTE FUNCTION idem_require_claim()');
+	like(attempt(q{SELECT idem_fail('new', 'mine', 'down', 'x')}), qr/without a claim/,
+		"a trigger with idem_require_claim() is the user's, whatever its name");
+	sql('DROP TRIGGER idem_guard ON idem_letter');
+
 	# The shared function that stores a delivery calls back as the consumer's role.
 	like(attempt(qq{
 			BEGIN; $grant_all SET ROLE app;
@@ -207,6 +212,16 @@ sub test_foreign_keys
 		sql('DROP TABLE app.note');
 	}
 
+	# PostgreSQL derives a key for each partition, and only the original can be dropped.
+	refuses('a key to a partitioned table', qq{
+		CREATE TABLE note (LIKE idem_resolution, PRIMARY KEY (resolved_at, consumer, message_id),
+			$key idem_resolution ON DELETE CASCADE ON UPDATE CASCADE) PARTITION BY LIST (consumer);
+		CREATE TABLE part PARTITION OF note DEFAULT; $grant_all
+		SET ROLE app; CREATE TABLE app.remark (LIKE note, $key note); RESET ROLE; $revoke},
+		qr/on table app.remark leads from the inbox/);
+	follow_hints('a key to a partitioned table');
+	sql('DROP TABLE app.remark, note');
+
 	sql(qq{
 		CREATE TABLE note $copy; CREATE TABLE remark $copy;
 		ALTER TABLE note ADD PRIMARY KEY (resolved_at, consumer, message_id), ADD $key idem_resolution ON DELETE CASCADE ON UPDATE CASCADE;
@@ -228,7 +243,9 @@ sub test_parts
 		[ 'default value', q{ALTER TABLE idem_manifest ADD extra bool; ALTER TABLE idem_manifest ALTER extra SET DEFAULT app.probe('a default')} ],
 		[ 'default value', q{ALTER TABLE idem_manifest ADD extra bool GENERATED ALWAYS AS (app.probe('a column')) STORED} ],
 		[ 'column extra', 'ALTER TABLE idem_manifest ADD extra app.probed' ],
+		[ 'column extra', 'ALTER TABLE idem_manifest ADD extra app.probed[]' ],
 		[ 'constraint probe', q{ALTER TABLE idem_ring ADD CONSTRAINT probe CHECK (app.probe('a constraint'))} ],
+		[ 'index public.probe', q{ALTER TABLE idem_ring ADD CONSTRAINT probe EXCLUDE (app.probe(only_row::text) WITH =)} ],
 		[ 'index public.probe', q{CREATE INDEX probe ON idem_ring (app.probe(only_row::text))} ],
 		[ 'index public.probe', q{CREATE INDEX probe ON idem_resolution (consumer) WHERE app.probe('a predicate')} ],
 		[ 'statistics object', q{CREATE STATISTICS probe ON (app.probe('statistics') AND received) FROM idem_letter} ],
@@ -245,6 +262,14 @@ sub test_parts
 		follow_hints($kind);
 		sql('ALTER TABLE idem_manifest DROP IF EXISTS extra');
 	}
+
+	sql(qq{
+		SET ROLE app; CREATE SEQUENCE app.number; CREATE FUNCTION app.helper() RETURNS int LANGUAGE sql RETURN 1;
+		ALTER FUNCTION app.helper DEPENDS ON EXTENSION idem_inbox; RESET ROLE;
+		ALTER TABLE idem_manifest ADD extra bigint DEFAULT nextval('app.number');
+		CREATE TRIGGER audit $events ON idem_ring WHEN (CASE WHEN pg_trigger_depth() = 0 THEN true END) EXECUTE FUNCTION audit()});
+	unlike(attempt($owner_calls), qr/ERROR/, "the application's sequence, a function that nothing calls, and a harmless condition are accepted");
+	sql('DROP TRIGGER audit ON idem_ring; ALTER TABLE idem_manifest DROP extra; DROP FUNCTION app.helper');
 	return;
 }
 

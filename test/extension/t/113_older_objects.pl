@@ -37,6 +37,15 @@ is(answer("ROLLBACK; SELECT idem_claim('m', 'c')"), $refusal, 'after a rollback,
 $node->safe_psql('postgres', $update);
 is(answer($claim), 'claimed|t', "a refused session is served after another one's update");
 
+# Version 1.1 has indexes of its own kinds, which must accept the rows of a restore or a subscription.
+$node->safe_psql('postgres', q{DROP EXTENSION idem_inbox; CREATE EXTENSION idem_inbox VERSION '1.1'});
+is(answer('SELECT * FROM idem_index_rows()'), $refusal, 'the list of indexes is refused too');
+$node->safe_psql('postgres', q{
+	SET session_replication_role = replica;
+	INSERT INTO idem_consumer (consumer_id, name, owner) VALUES (1, 'c', user);
+	INSERT INTO idem_generation_1 (received_at, completed_at, consumer_id, message_id) VALUES (now(), now(), 1, 'm')});
+is(answer("$update; SELECT idem_claim('m', 'c')"), 'duplicate', 'a row that arrives before the update is known after it');
+
 $session->quit;
 $node->stop;
 done_testing();

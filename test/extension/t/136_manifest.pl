@@ -78,6 +78,12 @@ foreach my $case (
 is( sql(q{SET idem_inbox.retention = '90d';}, $maintain, q{SELECT justify_hours(retention) FROM idem_manifest WHERE relation = 'idem_ring'}),
 	'90 days', "the database's entry follows its retention");
 
+# Entries that say nothing about today's consumers
+is(sql($start, q{INSERT INTO idem_manifest VALUES (0, 'former', 'idem_consumer', 1, 'e');}, $claims),
+	'duplicate|duplicate|', 'an entry of an unknown kind is ignored');
+is(sql($start, 'BEGIN; DROP TRIGGER idem_note_consumer ON idem_consumer;', $delete, $claims), 'claimed|duplicate|',
+	'so are all entries without the trigger that maintains them');
+
 # What must leave the entries alone
 my $note = 'EXECUTE FUNCTION idem_note_consumer()';
 foreach my $statement ('SELECT FROM idem_accept_load()',
