@@ -417,7 +417,7 @@ is_impure(Node *node, void *context)
 	if (!(IsA(node, FuncExpr) && reads_custom_setting((FuncExpr *) node)) &&
 		check_functions_in_node(node, is_impure_function, NULL))
 		return true;
-	return expression_tree_walker(node, is_impure, NULL);
+	return expression_tree_walker(node, IDEM_WALKER(is_impure), NULL);
 }
 
 /*
