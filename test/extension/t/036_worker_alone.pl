@@ -13,8 +13,8 @@ use IdemWorkerTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-# VACUUM skips a page that the background writer has pinned, and cannot truncate it then.
-my $node = new_worker_node('alone', 'autovacuum = off', 'bgwriter_lru_maxpages = 0');
+# VACUUM skips a page that another process has pinned to write or evict it, and cannot truncate it then.
+my $node = new_worker_node('alone', 'autovacuum = off', 'bgwriter_lru_maxpages = 0', 'shared_buffers = 256MB');
 my $session = $node->background_psql('postgres');
 my $pid = $session->query_safe('SELECT pg_backend_pid()');
 my $size = q{pg_relation_size('idem_record')};
