@@ -14,19 +14,7 @@ use Test::More;
 
 # The facts that the version in progress removes (-) and adds (+) on purpose.
 my %differences = (extension => <<'EXTENSION', portable => <<'PORTABLE');
-- setting idem_inbox.autostart bool off superuser
-+ setting idem_inbox.autostart bool on superuser
-- setting idem_inbox.require_finish bool off user
-+ setting idem_inbox.require_finish bool on user
-- setting idem_inbox.lone_claim enum warning {off,warning,error} user
-- setting idem_inbox.require_complete bool off user
-- function idem_health_maintenance  TABLE(status text, detail text, hint text) f v f u f
-+ function idem_health_maintenance  TABLE(status text, detail text, hint text) f v f u t
-+ column idem_generation 21 wait_kind text
-+ column idem_generation 22 wait_hint text
 EXTENSION
-+ column idem_setting 10 is_waived boolean
-+ column idem_sweep 5 as_of timestamp with time zone
 PORTABLE
 
 my @kinds = qw(application consumer operator monitor backup replication test);

@@ -49,7 +49,7 @@ public static class RabbitConsumer
     /// Consumes until SIGTERM, SIGINT or cancellation, then lets handlers finish and returns. It
     /// outlasts outages of the broker and the database, and logs to standard error.
     /// </summary>
-    /// <exception cref="InvalidOperationException">There is no inbox, or it is older than 1.16.</exception>
+    /// <exception cref="InvalidOperationException">There is no inbox, or it is too old.</exception>
     public static async Task RunAsync(
         string url, string queue, InboxHandler handler, RabbitConsumerOptions? options = null,
         CancellationToken cancellation = default)

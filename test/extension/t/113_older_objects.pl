@@ -1,4 +1,4 @@
-# The library refuses SQL objects before 1.16 with one error, whose hint works.
+# The library refuses SQL objects before the last release with one error, whose hint works.
 # test/upgrade/objects.pl does this on each release's own build.
 
 use strict;

@@ -29,10 +29,6 @@ archives_of()
 {
     # shellcheck disable=SC2086
     archive "$2" ${sources[$1]} || return
-    # The Makefile of 1.16 needs this file.
-    if [[ $1 == extension && -n $2 ]] && git -C "$top" cat-file -e "$2:idem_inbox_compat.control" 2>/dev/null; then
-        archive "$2" idem_inbox_compat.control
-    fi
     [ "$1" != dotnet ] || archive "" test/runner/contract/drivers/dotnet
 }
 

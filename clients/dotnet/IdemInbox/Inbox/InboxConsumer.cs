@@ -55,7 +55,7 @@ public sealed partial class InboxConsumer
     /// HTTP 408, 429 or 502 to 504, leads to Retry until RetryFor has passed. Once the handler has otherwise used
     /// up its Attempts, the message is Dead, and <see cref="RunAsync"/> retries it later.
     /// </remarks>
-    /// <exception cref="InvalidOperationException">In a TransactionScope, the inbox is older than 1.16, or the handler committed.</exception>
+    /// <exception cref="InvalidOperationException">In a TransactionScope, the inbox is too old, or the handler committed.</exception>
     public async Task<InboxResult> HandleAsync(ConsumedMessage message, CancellationToken cancellation = default) =>
         (await HandleBatchAsync([message], cancellation))[0];
 
@@ -95,7 +95,7 @@ public sealed partial class InboxConsumer
     /// Retries due dead letters, up to five at once, and sweeps if there is a publisher, until it is cancelled.
     /// Errors are logged. AddIdemInboxConsumer() runs this in a hosted service. Any number of processes may do so.
     /// </summary>
-    /// <exception cref="InvalidOperationException">The inbox is older than 1.16.</exception>
+    /// <exception cref="InvalidOperationException">The inbox is too old.</exception>
     public Task RunAsync(CancellationToken cancellation)
     {
         RefuseAmbientTransaction();

@@ -70,7 +70,7 @@ public sealed class InboxRelay : IAsyncDisposable, IDisposable, IHasInbox
 
     /// <summary>Waits for the database, and then starts publishing in the background.</summary>
     /// <exception cref="InvalidOperationException">
-    /// There is no inbox of 1.16 or later, or the relay has neither a publisher nor an effect.
+    /// There is no inbox, or it is too old, or the relay has neither a publisher nor an effect.
     /// </exception>
     /// <exception cref="RunnerStoppingException">The relay was stopped meanwhile.</exception>
     public Task StartAsync(CancellationToken cancellation = default) =>

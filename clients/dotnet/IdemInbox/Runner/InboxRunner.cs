@@ -1,4 +1,3 @@
-using System.Diagnostics.CodeAnalysis;
 using System.Transactions;
 using Microsoft.Extensions.Logging;
 using Npgsql;
@@ -114,17 +113,11 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable, IHasInbox
         return await AskAsync((retention, token) => retention.MayHaveForgottenAsync(arrival, token), cancellation);
     }
 
-    /// <summary>Does nothing, because every inbox that a runner accepts supports message keys.</summary>
-    [SuppressMessage("Performance", "CA1822", Justification = "Sources call it on their runner.")]
-    public void RequireKeys()
-    {
-    }
-
     /// <summary>
     /// Finds the inbox, waits until a claim would work, and starts the retry loop and the dispatcher.
     /// The first message does this too.
     /// </summary>
-    /// <exception cref="InvalidOperationException">There is no inbox, or it is older than 1.16.</exception>
+    /// <exception cref="InvalidOperationException">There is no inbox, or it is too old.</exception>
     /// <exception cref="RunnerStoppingException">The runner was stopped meanwhile.</exception>
     public Task StartAsync(CancellationToken cancellation = default) =>
         startup.StartAsync(cancellation);

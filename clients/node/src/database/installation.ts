@@ -27,6 +27,8 @@ const FOR_SENDING = [
   'send', 'sent', 'unsent_ready', 'unsent_lease', 'unsent_renew', 'unsent_release', 'unsent_report',
   'unsent_fail', 'unsent_age', 'begin', 'complete', 'extend', 'takeover', 'abandon'];
 
+const OLDEST = '2.0';
+
 /** A row of INBOXES. */
 export interface Installation {
   schema: string;
@@ -46,9 +48,8 @@ export function neededFunctions({ sends }: { sends: boolean }): string[] {
 
 /** A missing grant is no UsageError, because a deployment may grant it later. */
 export function requireUsable({ version, portable, forbidden }: Installation): void {
-  const [major = 0, minor = 0] = (version ?? '').split('.').map(Number);
-  if (!(major > 1 || (major === 1 && minor >= 16))) {
-    throw new UsageError(`the inbox is of version ${String(version)}, but this package needs 1.16 or later. ` +
+  if ((version ?? '').localeCompare(OLDEST, 'en', { numeric: true }) < 0) {
+    throw new UsageError(`the inbox is of version ${String(version)}, but this package needs ${OLDEST} or later. ` +
       `Run ${portable ? 'install()' : 'ALTER EXTENSION idem_inbox UPDATE'}.`);
   }
   if (forbidden) throw new Error(`permission denied for ${forbidden}. Call idem_grant(role, 'application').`);

@@ -111,11 +111,6 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
     this.runnerService.health.sourceIsReady(source);
   }
 
-  /** @deprecated It does nothing, because every supported inbox has message keys. */
-  requireKeys(): void {
-    // Sources that were written for 1.16 call it.
-  }
-
   /**
    * Waits until a claim would work, and starts the retry loop and the dispatcher. Throws UsageError
    * if the inbox is missing or too old.

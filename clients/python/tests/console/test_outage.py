@@ -82,7 +82,7 @@ def test_a_page_follows_its_replay(browser):
 @pytest.mark.one_edition
 def test_an_inbox_of_the_oldest_supported_version(operator):
     sql("""DROP SCHEMA inbox CASCADE; CREATE SCHEMA inbox;
-           CREATE EXTENSION idem_inbox SCHEMA inbox VERSION '1.16'""")
+           CREATE EXTENSION idem_inbox SCHEMA inbox VERSION '2.0'""")
     sql("SELECT idem_grant('ops', 'operator'), idem_register('billing', owner => 'consumers')")
     fail("m-", 2, "bug", retry=False)
     assert "2 messages need a decision" in operator.get("/").text

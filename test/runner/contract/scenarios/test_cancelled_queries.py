@@ -9,7 +9,7 @@ RUNNERS = ["asyncio", "asyncio-pool", "sqlalchemy-async", "asyncpg",
 SPARES = 4
 
 
-@scenario(only=RUNNERS, since="2.0", quick=True, any_edition=True)
+@scenario(only=RUNNERS, quick=True, any_edition=True)
 def test_a_cancelled_query_frees_its_claim_and_costs_no_other_connection(world: World) -> None:
     def give_up(attempt: Callback) -> None:
         attempt.sql("CALL public.hang()", timeout=0.5)

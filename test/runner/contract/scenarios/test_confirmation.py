@@ -25,7 +25,7 @@ def expect_parked(world: World, runner: Runner) -> None:
     require("has not confirmed the commit" in error, f"an unclear error: {error}")
 
 
-@scenario(since="2.0", quick=True, only=RUNNERS)
+@scenario(quick=True, only=RUNNERS)
 def test_a_runner_parks_a_try_whose_commit_is_not_confirmed(world: World) -> None:
     world.retry_at_once()
     runner = create(world)
@@ -35,7 +35,7 @@ def test_a_runner_parks_a_try_whose_commit_is_not_confirmed(world: World) -> Non
     expect_parked(world, runner)
 
 
-@scenario(since="2.0", only=RUNNERS)
+@scenario(only=RUNNERS)
 def test_an_own_loop_parks_a_try_whose_commit_is_not_confirmed(world: World) -> None:
     runner = create(world)
     expect([runner.call("process", id=name, **CONTENT).wait()

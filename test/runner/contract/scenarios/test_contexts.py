@@ -23,7 +23,7 @@ def fail_once(attempt):
         raise Raise("later", after=0)
 
 
-@scenario(since="2.0", any_edition=True)
+@scenario(any_edition=True)
 def test_due_work_does_not_have_the_context_of_its_call(world):
     mailer = Mailer(lease=600)
     runner = world.create({"retried": fail_once, "a": send_keyed, "b": send_keyed}, mailer=mailer,

@@ -24,7 +24,7 @@ class LateStep:
         wait_until(self._ended.is_set)
 
 
-@scenario(quick=True, adapters=True, any_edition=True, since="2.0")
+@scenario(quick=True, adapters=True, any_edition=True)
 @pytest.mark.parametrize("ending", ["fails", "times out", "succeeds"])
 def test_a_late_write_is_refused_and_costs_no_other_message(world, ending):
     def leaving(step):

@@ -19,17 +19,17 @@ def check_leftovers(world: World, runner: Runner) -> None:
     expect((world.effects(), world.backends("state <> 'idle'")), (["own loop", "runner"], []))
 
 
-@scenario(since="2.0", quick=True, any_edition=True, only=RUNNERS)
+@scenario(quick=True, any_edition=True, only=RUNNERS)
 def test_no_message_commits_what_the_last_borrower_has_left_open(world: World) -> None:
     check_leftovers(world, world.start(polling=False))
 
 
-@scenario(since="2.0", quick=True, any_edition=True, only=["node"])
+@scenario(quick=True, any_edition=True, only=["node"])
 def test_no_message_commits_a_leftover_under_a_programs_own_adapter(world: World) -> None:
     check_leftovers(world, world.start(polling=False, pool={"own_adapter": True}))
 
 
-@scenario(since="2.0", adapters=True)
+@scenario(adapters=True)
 def test_a_claim_is_completed_although_the_guard_seemed_to_be_off(world: World) -> None:
     setting = "idem_inbox.require_finish" if world.edition == "extension" else "idem.require_finish"
     world.sql(f"ALTER ROLE app SET {setting} = off")

@@ -14,7 +14,7 @@ def put_inbox_on_path(world: World) -> None:
     world.sql('ALTER ROLE app SET search_path = public, "In box"')
 
 
-@scenario(only=RUNNERS, since="2.0", quick=True)
+@scenario(only=RUNNERS, quick=True)
 def test_a_sweep_leaves_an_effect_to_a_runner(world: World) -> None:
     mark = json.dumps({"$idem_send": {"idempotency_key": "its key"}})
     world.sql(f"""SELECT idem_claim('a', 'orders'); SELECT idem_send('out', 'before');
@@ -33,7 +33,7 @@ def test_a_sweep_leaves_an_effect_to_a_runner(world: World) -> None:
     expect([outgoing.text for outgoing in runner.published], ["behind"])
 
 
-@scenario(only=RUNNERS, since="2.0", quick=True, any_edition=True)
+@scenario(only=RUNNERS, quick=True, any_edition=True)
 def test_a_handler_fails_until_its_act_is_done(world: World) -> None:
     def handler(attempt: Callback) -> None:
         attempt.act("orders", "email", fails=attempt.try_number == 1)
@@ -55,7 +55,7 @@ def test_a_handler_fails_until_its_act_is_done(world: World) -> None:
     eventually(world.effects, ["a"])
 
 
-@scenario(only=RUNNERS, since="2.0", any_edition=True)
+@scenario(only=RUNNERS, any_edition=True)
 def test_act_in_a_handler_is_refused_only_for_the_handlers_own_id(world: World) -> None:
     errors = []
 

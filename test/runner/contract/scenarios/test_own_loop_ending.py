@@ -16,7 +16,7 @@ def process(runner: Runner, message_id: str) -> str:
     return runner.call("process", id=message_id, **content).wait()
 
 
-@scenario(quick=True, since="2.0", only=RUNNERS)
+@scenario(quick=True, only=RUNNERS)
 def test_an_own_loop_parks_a_handler_that_goes_on_after_its_transaction(world: World) -> None:
     def goes_on(attempt: Callback) -> None:
         attempt.sql("ROLLBACK")
@@ -37,14 +37,14 @@ def test_an_own_loop_parks_a_handler_that_goes_on_after_its_transaction(world: W
     expect((runner.tried(), world.effects(), world.unsent("destination")), (names, names, {}))
 
 
-@scenario(since="2.0", only=RUNNERS, any_edition=True)
+@scenario(only=RUNNERS, any_edition=True)
 def test_an_own_loop_parks_a_handler_that_commits(world: World) -> None:
     runner = world.create("COMMIT")
     expect(process(runner, "a"), "dead")
     expect((runner.tried(), world.effects(), world.letters()), (["a"], [], {"a": "parked"}))
 
 
-@scenario(quick=True, since="2.0", only=RUNNERS)
+@scenario(quick=True, only=RUNNERS)
 def test_an_own_loop_retries_a_handler_that_rolls_back_and_fails(world: World) -> None:
     def fails_once(attempt: Callback) -> None:
         if len(runner.tries) == 1:

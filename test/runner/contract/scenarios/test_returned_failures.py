@@ -30,7 +30,7 @@ def expect_only_failures_to_be_kept(world: World) -> None:
             for name, error in world.unsent("error").items()}, dict.fromkeys(FAILURES, True))
 
 
-@scenario(only=RUNNERS, since="2.0", quick=True, any_edition=True)
+@scenario(only=RUNNERS, quick=True, any_edition=True)
 def test_a_returned_failure_leaves_the_effects_outcome_unknown(world: World) -> None:
     def handler(attempt: Callback) -> None:
         attempt.send(attempt.id.encode(), destination="email")
@@ -44,7 +44,7 @@ def test_a_returned_failure_leaves_the_effects_outcome_unknown(world: World) -> 
     expect(mailer.called(), sorted(ANSWERS))
 
 
-@scenario(only=RUNNERS, since="2.0", any_edition=True)
+@scenario(only=RUNNERS, any_edition=True)
 def test_a_returned_failure_is_published_again(world: World) -> None:
     answers = dict(ANSWERS)
     runner = world.start(lambda attempt: attempt.send(attempt.id.encode()),

@@ -16,30 +16,30 @@ def pretend_version(world: World, version: str) -> None:
                   f" RETURN '{version}.0'")
 
 
-@scenario(since="2.0", only=RUNNERS, quick=True, any_runtime=True)
-def test_an_inbox_before_1_16_is_refused(world: World) -> None:
-    """The version comes first, so it needs no grant. 1.9 sorts after 1.16 as text."""
+@scenario(only=RUNNERS, quick=True, any_runtime=True)
+def test_an_inbox_before_the_last_release_is_refused(world: World) -> None:
+    """The version comes first, so it needs no grant."""
     world.sql('REVOKE ALL ON ALL FUNCTIONS IN SCHEMA "In box" FROM app')
-    for version in ("1.15", "1.9"):
+    for version in ("1.16", "1.9"):
         pretend_version(world, version)
         error = world.create().start().error()
-        require(version in error and "needs 1.16 or later" in error, f"an unclear error: {error}")
+        require(version in error and "needs 2.0 or later" in error, f"an unclear error: {error}")
         expect("ALTER EXTENSION idem_inbox UPDATE" in error, world.edition == "extension")
     error = world.create(relay=True, publish=True).start().error()
-    require("needs 1.16 or later" in error, f"a relay's error is unclear: {error}")
+    require("needs 2.0 or later" in error, f"a relay's error is unclear: {error}")
     error = world.create().call("process", id="a", **CONTENT).error()
-    require("needs 1.16 or later" in error, f"an own loop's error is unclear: {error}")
+    require("needs 2.0 or later" in error, f"an own loop's error is unclear: {error}")
 
 
-@scenario(since="2.0", only=RUNNERS, edition="portable", any_runtime=True)
-def test_1_16_and_every_later_version_is_accepted(world: World) -> None:
-    for version in ("1.16", "10.0"):
+@scenario(only=RUNNERS, edition="portable", any_runtime=True)
+def test_the_last_release_and_every_later_version_is_accepted(world: World) -> None:
+    for version in ("2.0", "10.0"):
         pretend_version(world, version)
         world.start().handle(version).wait()
-    expect(world.effects(), ["1.16", "10.0"])
+    expect(world.effects(), ["2.0", "10.0"])
 
 
-@scenario(since="2.0", only=RUNNERS, any_runtime=True)
+@scenario(only=RUNNERS, any_runtime=True)
 def test_only_a_runner_that_sends_waits_for_the_grants_of_the_outbox(world: World) -> None:
     world.sql(f"REVOKE ALL ON FUNCTION {OUTBOX} FROM app")
     world.start().handle("consumed").wait()
@@ -58,7 +58,7 @@ def test_only_a_runner_that_sends_waits_for_the_grants_of_the_outbox(world: Worl
     expect(world.effects(), ["consumed", "sent"])
 
 
-@scenario(since="2.0", only=RUNNERS, any_edition=True, any_runtime=True)
+@scenario(only=RUNNERS, any_edition=True, any_runtime=True)
 def test_an_own_loop_takes_no_message_until_it_has_its_grants(world: World) -> None:
     world.sql("REVOKE ALL ON FUNCTION idem_fail FROM app")
     runner = world.create()

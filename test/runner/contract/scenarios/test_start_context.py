@@ -8,7 +8,7 @@ def contexts(runner: Runner) -> dict[str, str | None]:
     return {each.id: each.context for each in runner.tries}
 
 
-@scenario(since="2.0", quick=True, any_edition=True, only=["node"])
+@scenario(quick=True, any_edition=True, only=["node"])
 def test_a_runner_that_was_never_started_has_no_tenant(world: World) -> None:
     runner = world.create()
     for tenant in ("acme", "globex"):
@@ -16,7 +16,7 @@ def test_a_runner_that_was_never_started_has_no_tenant(world: World) -> None:
     eventually(lambda: contexts(runner), {"acme": None, "globex": None})
 
 
-@scenario(since="2.0", any_edition=True, only=["asyncio", "node"])
+@scenario(any_edition=True, only=["asyncio", "node"])
 def test_the_context_of_start_holds_without_polling(world: World) -> None:
     runner = world.create(polling=False, time_limit=100)
     runner.start(context="start").wait()

@@ -1,4 +1,4 @@
-"""What the programs share. Like them, it uses only what the manual of version 1.16 shows."""
+"""What the programs share. Like them, it uses only what the last release's manual shows."""
 import time
 import uuid
 from contextlib import contextmanager
