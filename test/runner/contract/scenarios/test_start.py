@@ -36,7 +36,7 @@ def test_the_last_release_and_every_later_version_is_accepted(world: World) -> N
     for version in ("2.0", "10.0"):
         pretend_version(world, version)
         world.start().handle(version).wait()
-    expect(world.effects(), ["2.0", "10.0"])
+    expect(world.history(), ["2.0", "10.0"])
 
 
 @scenario(only=RUNNERS, any_runtime=True)
