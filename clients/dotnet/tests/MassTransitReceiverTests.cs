@@ -233,6 +233,7 @@ public abstract class MassTransitReceiverTests(Edition edition) : EditionTests(e
     Repeater transport = null!;
     Func<Exception, bool> isExpected = _ => false;
     Action<IMessageTypeFilterConfigurator>? messageTypes;
+    bool allowsSagasInMemory;
 
     IBusControl Bus => services.GetRequiredService<IBusControl>();
 
@@ -266,7 +267,7 @@ public abstract class MassTransitReceiverTests(Edition edition) : EditionTests(e
             await Server.AskAsync($"SELECT {Edition.Quoted}.idem_register('{Name}.{queue}')");
         services = Server.AddTo(new ServiceCollection()).AddSingleton(this).AddScoped<Rows>()
             .AddScoped<DbContext>(scope => scope.GetRequiredService<BookstoreContext>())
-            .AddIdemInbox(options => options.ConsumerPrefix = Name + ".")
+            .AddIdemInbox(options => (options.ConsumerPrefix, options.AllowSeparateSagaStorage) = (Name + ".", allowsSagasInMemory))
             .AddMassTransit(bus =>
             {
                 bus.SetKebabCaseEndpointNameFormatter();
@@ -373,6 +374,7 @@ public abstract class MassTransitReceiverTests(Edition edition) : EditionTests(e
     [Fact]
     public async Task A_state_machine_gets_each_event_response_and_scheduled_message_once()
     {
+        allowsSagasInMemory = true;
         await StartAsync("order responder", bus =>
         {
             bus.AddSagaStateMachine<Checkout, Order>();
@@ -388,6 +390,7 @@ public abstract class MassTransitReceiverTests(Edition edition) : EditionTests(e
     [Fact]
     public async Task A_saga_may_begin_a_transaction()
     {
+        allowsSagasInMemory = true;
         await StartAsync("shipment", bus => bus.AddSaga<Shipment>());
         await Bus.Publish(new Work(1, Guid.NewGuid()));
         await ExpectAsync("1");
@@ -396,6 +399,7 @@ public abstract class MassTransitReceiverTests(Edition edition) : EditionTests(e
     [Fact]
     public async Task A_future_is_completed_once()
     {
+        allowsSagasInMemory = true;
         await StartAsync("responder responder-future", bus => bus.AddFutureRequestConsumer<Promise, Responder, Work, Done>());
         var response = Bus.CreateRequestClient<Work>(RequestTimeout.After(m: 3)).GetResponse<Done>(new Work(1, Guid.NewGuid()));
         await UntilAsync(async () => response.IsCompleted);
