@@ -8,7 +8,7 @@ namespace IdemInbox;
 
 // Replaces the transports' defaults that lose or repeat messages, and refuses the listeners that still would.
 // Wolverine applies an endpoint's own configuration after all policies, so what the application has chosen stays.
-internal sealed class SafeEndpoints : IEndpointPolicy
+internal sealed class SafeEndpoints(UnclaimedHandlers unclaimed) : IEndpointPolicy
 {
     public static bool IsInProcess(Uri? address) => address?.Scheme is null or "local" or "stub";
 
@@ -26,14 +26,15 @@ internal sealed class SafeEndpoints : IEndpointPolicy
         var lacksStore = isBuffered && endpoint.Mode == EndpointMode.BufferedInMemory && endpoint.SupportsMode(EndpointMode.Durable);
         if (lacksStore)
             endpoint.Mode = EndpointMode.Durable;   // to see whether the application chooses another mode
-        SenderIds.KeepIn(endpoint);
         _ = new AfterConfiguration(endpoint, () => Check(endpoint, runtime, lacksStore));
     }
 
-    private static void Check(Endpoint endpoint, IWolverineRuntime runtime, bool lacksStore)
+    private void Check(Endpoint endpoint, IWolverineRuntime runtime, bool lacksStore)
     {
+        SenderIds.KeepIn(endpoint);
         if (!endpoint.IsListener)
             return;
+        unclaimed.NoteListener(runtime.Options);
         BusConsumers.Of(runtime.Services.GetRequiredService<IOptions<IdemInboxOptions>>().Value).Admit(endpoint.Uri);
         SenderIds.RequireIn(endpoint, runtime);
         if (lacksStore && endpoint.Mode == EndpointMode.Durable)

@@ -1,5 +1,4 @@
 using System.Linq.Expressions;
-using System.Reflection;
 using Wolverine;
 using Wolverine.Configuration;
 using Wolverine.Runtime;
@@ -23,17 +22,22 @@ internal sealed class SenderIds : IEnvelopeRule
         return Sql.IsId(sent) ? sent : null;
     }
 
-    // Before the application's configuration. A mapper of its own, or its UseInterop(), replaces this.
+    // Call it after the application's configuration. An endpoint has room for one customization, so the application's
+    // is called from this one, and runs last so that its mapping of ids wins. A mapper of its own replaces both.
     public static void KeepIn(Endpoint endpoint)
     {
         if (PackageOf(endpoint) != "Wolverine.RabbitMQ")
             return;
-        var customize = endpoint.GetType().GetMethod("customizeMapping", BindingFlags.Instance | BindingFlags.NonPublic)
-            ?? throw new NotSupportedException("IdemInbox does not support this version of Wolverine. Use the one that it depends on.");
-        customize.Invoke(endpoint, [(Action<object, IWolverineRuntime>)MapId]);
+        var customization = WolverineInternals.CustomizationOf(endpoint);
+        var own = (Delegate?)customization.GetValue(endpoint);
+        customization.SetValue(endpoint, (Action<object, IWolverineRuntime>)((mapper, runtime) =>
+        {
+            MapId(mapper);
+            own?.DynamicInvoke(mapper, runtime);
+        }));
     }
 
-    // After that configuration. Most mappers leave the id empty, and only a durable listener then invents one.
+    // Most mappers leave the id empty, and only a durable listener then invents one.
     public static void RequireIn(Endpoint listener, IWolverineRuntime runtime)
     {
         // MQTT's mapper never leaves it empty, and with any rule, its listener would drop what it cannot map.
@@ -61,7 +65,7 @@ internal sealed class SenderIds : IEnvelopeRule
         envelope.Headers[Header] = $"{envelope.Id} {sent}";
     }
 
-    private static void MapId(object mapper, IWolverineRuntime runtime)
+    private static void MapId(object mapper)
     {
         var map = mapper.GetType().GetMethod("MapIncomingProperty")!;
         var messageId = map.GetParameters()[1].ParameterType.GenericTypeArguments[1].GetProperty("MessageId")!;

@@ -13,12 +13,22 @@ public static class WolverineInbox
     /// queue on <see cref="InvalidDataException"/>. Call it before adding policies for retries or endpoints.
     /// </summary>
     /// <typeparam name="TContext">The DbContext that the handlers work on.</typeparam>
-    public static WolverineOptions UseIdemInbox<TContext>(this WolverineOptions options) where TContext : DbContext
+    /// <param name="options">Wolverine's options.</param>
+    /// <param name="unclaimedHandlers">
+    /// The classes of the separated, batched and locally partitioned handlers that may get every copy of a message.
+    /// They run on local queues without a claim, so the start fails for any that is not named.
+    /// </param>
+    public static WolverineOptions UseIdemInbox<TContext>(this WolverineOptions options, IEnumerable<Type>? unclaimedHandlers = null)
+        where TContext : DbContext
     {
+        WolverineInternals.RequireVersion();
+        var unclaimed = new UnclaimedHandlers([.. unclaimedHandlers ?? []]);
+        options.Policies.Add(unclaimed);
+        options.RouteWith(unclaimed);
         options.Policies.AddMiddleware(typeof(IdemInboxMiddleware<TContext>));
         options.Policies.Add(new SagasInClaim(typeof(IdemInboxMiddleware<TContext>), typeof(TContext)));
         options.Policies.Add(new FinalFailures());
-        options.Policies.Add(new SafeEndpoints());
+        options.Policies.Add(new SafeEndpoints(unclaimed));
         options.Policies.Add(new ContextsFromScope(options.Services));
         options.CodeGeneration.AlwaysUseServiceLocationFor<TContext>();
         options.Services.AddIdemInbox().TryAddScoped<HandlerServices>();

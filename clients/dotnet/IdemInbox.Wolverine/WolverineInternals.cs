@@ -1,21 +1,47 @@
 using System.Data.Common;
+using System.Reflection;
 using Npgsql;
 using Wolverine;
+using Wolverine.Configuration;
 using Wolverine.Persistence.Durability;
 using Wolverine.Persistence.Sagas;
+using Wolverine.Runtime.Partitioning;
 
 namespace IdemInbox;
 
-// Public members of Wolverine's database packages. Those are optional, so the members are found by name.
-// If a later version lacks one, the answer is null. A try that sends or has a saga then fails.
+// The members of Wolverine that are found by name. If a later version lacks a private one, the start fails.
+// The others are public members of its optional database packages. If one of those is missing, the answer is null,
+// and a try that sends or has a saga fails.
 internal static class WolverineInternals
 {
+    private const BindingFlags Private = BindingFlags.Instance | BindingFlags.NonPublic;
+
     private static readonly Type? Outbox = Type.GetType("Wolverine.RDBMS.DatabaseEnvelopeTransaction, Wolverine.RDBMS");
 
     private static readonly Type? Sagas = Type.GetType("Wolverine.RDBMS.Sagas.DatabaseSagaStorage`2, Wolverine.RDBMS");
 
     private static readonly Type? Database =
         Type.GetType("Wolverine.RDBMS.MessageDatabase`1, Wolverine.RDBMS")?.MakeGenericType(typeof(NpgsqlConnection));
+
+    public static void RequireVersion()
+    {
+        if (typeof(WolverineOptions).Assembly.GetName().Version is { Major: >= 7 } version)
+            throw new NotSupportedException(
+                $"IdemInbox does not support Wolverine {version.Major}, which moves every message with several handlers to " +
+                "local queues, where they get every copy. Use Wolverine 6.");
+    }
+
+    // The field in which UseInterop() and the like leave their changes to an endpoint's mapper.
+    public static FieldInfo CustomizationOf(Endpoint endpoint) =>
+        endpoint.GetType().GetMethod("customizeMapping", Private)?.DeclaringType!.GetField("_customizeMapping", Private) ?? throw Unsupported();
+
+    public static bool IsPartitionedLocally(Type message, WolverineOptions options)
+    {
+        object?[] arguments = [message, null];
+        var find = typeof(MessagePartitioningRules).GetMethod("TryFindTopology", Private) ?? throw Unsupported();
+        find.Invoke(options.MessagePartitioning, arguments);
+        return arguments[1] is LocalPartitionedMessageTopology;
+    }
 
     public static object? ContextOf(IEnvelopeTransaction? outbox) => Property(outbox, "DbContext");
 
@@ -35,6 +61,9 @@ internal static class WolverineInternals
         return table == null ? null : Activator.CreateInstance(
             Sagas.MakeGenericType(typeof(TId), typeof(TSaga)), transaction.Connection, transaction, table) as ISagaStorage<TId, TSaga>;
     }
+
+    private static NotSupportedException Unsupported() =>
+        new("IdemInbox does not support this version of Wolverine. Use the one that it depends on.");
 
     private static object? Property(object? owner, string name) => owner?.GetType().GetProperty(name)?.GetValue(owner);
 }

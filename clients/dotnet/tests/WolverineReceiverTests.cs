@@ -207,7 +207,7 @@ public abstract class WolverineReceiverTests(Edition edition, WolverineReceiverT
                 options.UseEntityFrameworkCoreTransactions(TransactionMiddlewareMode.Lightweight);
                 if (autoApplies)
                     options.Policies.AutoApplyTransactions();
-                options.UseIdemInbox<Shop>();
+                options.UseIdemInbox<Shop>(unclaimedHandlers: [typeof(Handlers), typeof(SeparatedHandler)]);
                 options.OnException<FormatException>().ScheduleRetry(Moment);
                 options.OnException(error => error is Npgsql.PostgresException or DbUpdateException).RetryOnce();
                 UseQueues(options);
@@ -344,14 +344,14 @@ public abstract class WolverineReceiverTests(Edition edition, WolverineReceiverT
     }
 
     [Fact]
-    public async Task A_batch_has_every_copy()
+    public async Task A_batch_whose_handler_is_named_has_every_copy()
     {
         await SendTwiceAsync(new Item(Name));
         await ExpectAsync("2");
     }
 
     [Fact]
-    public async Task Separated_handlers_get_every_copy()
+    public async Task Separated_handlers_that_are_named_get_every_copy()
     {
         await SendTwiceAsync(new Announce(Name));
         await ExpectAsync("1 1 2 2");

@@ -8,12 +8,14 @@ using Microsoft.EntityFrameworkCore.Storage;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Hosting;
 using Wolverine;
+using Wolverine.Configuration;
 using Wolverine.EntityFrameworkCore;
 using Wolverine.ErrorHandling;
 using Wolverine.Persistence;
 using Wolverine.Postgresql;
 using Wolverine.Postgresql.Transport.NServiceBus;
 using Wolverine.RabbitMQ;
+using Wolverine.RabbitMQ.Internal;
 
 namespace Packages;
 
@@ -149,6 +151,10 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
             if (setup == "durable, GUIDs only")
                 listener.UseInterop((_, mapper) => mapper.MapIncomingProperty(envelope => envelope.Id,
                     (envelope, sent) => envelope.Id = Guid.TryParse(sent.MessageId, out var id) ? id : Guid.Empty));
+            if (setup == "other mapping")
+                listener.UseInterop((_, mapper) => mapper.MapPropertyToHeader(envelope => envelope.Source!, "origin"));
+            if (setup == "earlier policy")
+                options.Policies.Add(new LambdaEndpointPolicy<RabbitMqQueue>((queue, _) => MapIdFromHeader(queue)));
             var confirmations = options.PublishMessage<Confirmation>().ToRabbitQueue(output.Name);
             options.OnException(error => error is FormatException or InvalidOperationException || hooks != null)
                 .RetryWithCooldown(TimeSpan.Zero, TimeSpan.Zero);
@@ -181,6 +187,14 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
         var host = builder.Build();
         await host.StartAsync();
         return host;
+    }
+
+    static void MapIdFromHeader(RabbitMqQueue queue)
+    {
+        if (queue.IsListener)
+            ((IDelayedEndpointConfiguration)new RabbitMqListenerConfiguration(queue, null!).UseInterop((_, mapper) =>
+                mapper.MapIncomingProperty(envelope => envelope.Id, (envelope, sent) =>
+                    envelope.Id = Guid.Parse((byte[])sent.Headers!["event-id"]!)))).Apply();
     }
 
     // Delivers copies of a message. The listener takes one at a time, so another message marks the end.
@@ -368,6 +382,7 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
     [Theory]
     [InlineData("no store", "order-1", "order-2")]
     [InlineData("durable", "order-1", "order 2")]
+    [InlineData("other mapping", "order-1", "order-2")]
     [InlineData("durable, GUIDs only", "0199c82c-c000-7000-8000-000000000001", "0199c82c-c000-7000-8000-000000000002")]
     public async Task A_senders_id_counts_and_a_message_without_one_is_set_aside(string setup, string first, string second)
     {
@@ -381,6 +396,21 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
         Assert.Equal("1 1", await Orders());
         await Wait.UntilAsync(async () => (await input.CountAsync()).Item3 == 1 || (setup != "no store" && await Server.AskAsync(
             $"SELECT count(*) = 1 FROM wolverine.wolverine_dead_letters WHERE received_at LIKE '%{input.Name}'") is true));
+        await host.StopAsync();
+    }
+
+    [Fact]
+    public async Task An_earlier_policy_keeps_its_mapping_of_ids()
+    {
+        await using var input = await TestQueue.CreateAsync();
+        await using var output = await TestQueue.CreateAsync();
+        using var host = await StartAsync(input, output, "earlier policy");
+        var id = Guid.NewGuid();
+        foreach (var (eventId, consumer) in new[] { (id, Name), (id, Name), (Guid.NewGuid(), Name + " end") })
+            await input.PublishAsync(
+                $"{Guid.NewGuid()}", $$"""{"Consumer": "{{consumer}}", "Plan": ""}""", new() { ["event-id"] = $"{eventId}" });
+        await Wait.UntilAsync(async () => await Server.OrdersAsync(Name + " end") != "");
+        Assert.Equal("1", await Orders());
         await host.StopAsync();
     }
 
