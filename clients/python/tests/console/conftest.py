@@ -86,6 +86,7 @@ def chromium():
 def browser(chromium, operator):
     """Shows the operator's overview. A violation of the security policy fails the test."""
     chromium.emulate()
+    chromium.driver.execute_cdp_cmd("Network.clearBrowserCookies", {})  # and so its drafts
     chromium.open(operator.link)
     yield chromium
     chromium.open("about:blank")

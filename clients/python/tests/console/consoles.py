@@ -7,7 +7,7 @@ import subprocess
 import time
 from dataclasses import dataclass
 from pathlib import Path
-from urllib.parse import urlencode, urlsplit
+from urllib.parse import parse_qsl, urlencode, urlsplit
 
 import psycopg
 from itsdangerous import URLSafeTimedSerializer
@@ -99,6 +99,13 @@ class Client:
         """Reads the token from the signed cookie, which also works where no page has a form."""
         _, session = URLSafeTimedSerializer("").loads_unsafe(self.cookie.split("=", 1)[1])
         return session["csrf"]
+
+    def follow(self, page):
+        """The page to which an answer redirects, if it does."""
+        if page.status not in (302, 303):
+            return page
+        url = urlsplit(page.headers["Location"])
+        return self.get(url.path, **dict(parse_qsl(url.query)))
 
     def post(self, path, form=None, **query):
         return self.request("POST", path, query, {"csrf": self.csrf(), **(form or {})})

@@ -53,7 +53,8 @@ def test_every_response_has_the_security_policy(operator):
                  operator.get("/message/body", **DISMISSAL, content="letter 0")]:
         policy = page.headers["Content-Security-Policy"]
         assert policy.startswith("default-src 'none';") and "frame-ancestors 'none'" in policy
-        assert "script" not in policy and "unsafe" not in policy
+        assert "script-src 'self';" in policy and "unsafe" not in policy
+        assert page.headers["X-Content-Type-Options"] == "nosniff"
         assert page.headers["Cache-Control"] == "no-store"
 
 

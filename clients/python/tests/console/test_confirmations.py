@@ -4,7 +4,8 @@ from urllib.parse import parse_qsl, urlencode, urlsplit
 
 import pytest
 from consoles import Client, connect, sql, value, wait_until
-from test_unknown_effects import ALL_TIME, EMAILS, interrupt, key, now, numbers_in
+from test_refused_calls import paste
+from test_unknown_effects import interrupt, key, numbers_in
 
 IS_WAITING = """SELECT count(*) > 0 FROM pg_stat_activity
                 WHERE usename = 'ops' AND wait_event_type = 'Lock'"""
@@ -18,12 +19,6 @@ def park(prefix, count):
 def due():
     return [each for (each,) in sql("""SELECT message_id::text FROM idem_attention
                                        WHERE consumer = 'mail' AND due_at <= now() ORDER BY 1""")]
-
-
-def paste(browser, operator, *lines):
-    browser.open(operator.url("/effects/keys", **EMAILS))
-    browser.script("arguments[0].value = arguments[1]", browser.element("#keys"), "\n".join(lines))
-    browser.click("See how many match")
 
 
 def send_form(browser, selector):
@@ -102,7 +97,9 @@ def test_a_double_click_shows_the_result_of_the_first(browser, operator):
 
     interrupt(1, 3)
     paste(browser, operator, key(1), key(2))
-    assert click_twice("Record the remaining lines as done") == ["Recorded 2 effects as done."]
+    browser.click("Continue…")
+    assert click_twice("Record 2 effects as done and redo 0") == [
+        "Recorded 2 effects as done, and 0 will be performed again."]
 
 
 @pytest.mark.one_edition
@@ -137,29 +134,8 @@ def test_nothing_is_redone_while_its_lease_runs(browser, operator):
     assert browser.text("h1") == "This attempt may still be running"
     assert operator.get("/message/settle", **attempt, action="redo").status == 409
     assert operator.post("/message/settle", **attempt, action="abandon").status == 409
-    assert operator.post("/effects", {urlencode(attempt): "redo"}).status == 409
+    assert "it may still happen" in operator.post("/effects", {urlencode(attempt): "redo"}).text
     assert numbers_in("in_progress") == [1]
-
-
-def test_refused_rows_of_a_log_can_be_left_out(browser, operator):
-    interrupt(1, 4)
-    log = [f"{key(1)};sent", "Key;Status", f"{key(2)};{'x' * 300};<b>refused", f"{key(3)};refused",
-           f"{key(3)};sent"]
-    paste(browser, operator, *log)
-    assert browser.exact_texts(".matched .data") == [log[0], *log[2:]]
-    assert browser.script("return document.querySelectorAll(':checked').length") == 0
-    for number in (3, 4):
-        browser.element(f"[name=omit][value='{number}']").click()
-    browser.click("Record the remaining lines as done")
-    assert browser.text(".notice") == "Recorded 2 effects as done. Left out 1."
-    assert numbers_in("completed") == [1, 3] and browser.texts(".matched") == []
-
-    browser.element("[name=start]").send_keys(ALL_TIME["start"])
-    browser.element("[name=end]").send_keys(now())
-    browser.click("See which to redo…")
-    assert "You have left out 1 line" in browser.text()
-    browser.click("Redo 2 effects")
-    assert numbers_in("abandoned") == [2, 4]
 
 
 def test_a_message_shows_the_decisions_on_many(browser):

@@ -45,7 +45,6 @@ def test_settling_everything(browser, operator):
     sql("CALL run_application(90)")
     # The page updates itself.
     browser.wait_for("document.querySelector('progress')?.value == 90")
-    browser.open(operator.url("/causes"))
     assert browser.text(".drain h2") == "Replay: 150 of 240 left"
 
     browser.click("Dismiss…", within="LookupError")
@@ -67,7 +66,6 @@ def test_settling_everything(browser, operator):
     assert '"quantity": "two"' in browser.text("pre.json")
     browser.click("Replay")
     assert "Tries 1 Next try due now" in browser.text(".facts")
-    browser.open(operator.url("/"))  # a page that updates itself has no search box
 
     browser.find("order-4001")
     browser.click("It happened: complete…")
@@ -92,8 +90,8 @@ def test_settling_everything(browser, operator):
 
     sql("CALL run_application(10)")
     browser.open(operator.url("/causes"))
-    assert browser.texts(".drain h2") == ["Replay finished: none of 7 is left with this cause",
-                                          "Replay finished: 240 messages processed"]
+    assert browser.texts(".drain h2") == ["Replay finished: 7 succeeded",
+                                          "Replay finished: 240 succeeded"]
     browser.find("order-1001")
     assert browser.text(".state h2") == "Processed"
     assert browser.texts(".history dd") == [

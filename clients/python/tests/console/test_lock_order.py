@@ -5,7 +5,7 @@ from urllib.parse import urlencode
 
 import pytest
 from consoles import DATABASE, SANDBOX, sql, value, wait_until
-from test_unknown_effects import ALL_TIME, EMAILS, form_of, interrupt, key, now, paste, run_script
+from test_unknown_effects import ALL_TIME, confirm, interrupt, key, last_step, now, run_script
 
 RUNNER = """
 import os, sys
@@ -26,16 +26,9 @@ def by_script(_operator, log):
 
 
 def by_pasting(operator, log):
-    def confirm(page, path):
-        """On a busy machine, the console can give up waiting for a lock."""
-        wait_until(lambda: operator.post(path, form_of(page, path), **EMAILS).status < 400)
-
-    keys = log.read_text()
-    confirm(paste(operator, keys), "/effects/done")
-    if value(f"SELECT count(*) FROM {OUTBOX}"):
-        period = {**ALL_TIME, "end": now()}
-        confirm(operator.post("/effects/others", {"keys": keys, **period}, **EMAILS),
-                "/effects/redo")
+    page = last_step(operator, {"keys": log.read_text(), **ALL_TIME, "end": now()})
+    # On a busy machine, the console can give up waiting for a lock.
+    wait_until(lambda: confirm(operator, page).status < 400)
 
 
 def by_choosing(operator, log):

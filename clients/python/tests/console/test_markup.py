@@ -6,6 +6,7 @@ from consoles import connect, psql, sql, value
 # It has no digits and no pair of quotes, so that a cause keeps all of it.
 MARKUP = "</textarea></pre></title>\"><b onclick=x>{{a}}&amp;%s<img src=x>"
 CONSUMER = f"{MARKUP} consumer"
+FOREIGN = "b, img, body script, script:not([src$='/watch.js']), [onclick]"
 ODD_ID = f"../?a=b&c#d %41+\\ '{MARKUP}\r\nsecond line\n"
 
 
@@ -36,7 +37,7 @@ def store_markup():
 
 def test_markup_in_every_field(browser, operator):
     def shows(selector, text=MARKUP):
-        assert browser.texts("b, img, script, [onclick]") == []
+        assert browser.texts(FOREIGN) == []
         assert any(text in each for each in browser.exact_texts(selector)), browser.text()
 
     store_markup()
@@ -79,6 +80,13 @@ def test_markup_in_every_field(browser, operator):
     browser.edit("headers", "<b>", '"<b>"')
     browser.click("Save")
     browser.click("Dismiss")
+    browser.click("Dismissed")
+    shows(".ids a")
+    browser.open(operator.url("/dismissal", consumer=CONSUMER,
+                              at=value("SELECT dismissed_at FROM idem_dismissals")))
+    shows("h2")
+    shows("td.data")
+    browser.navigate(browser.element(".list a").click)
     browser.click("Restore")
     assert sql("SELECT action FROM idem_resolution WHERE message_id = %s AND changed "
                "ORDER BY resolved_at", ODD_ID) == [("correct",), ("dismiss",), ("restore",)]
@@ -100,7 +108,7 @@ def test_markup_in_every_field(browser, operator):
 
 def test_markup_in_an_unknown_effect(browser, operator):
     def shows(*selectors):
-        assert browser.texts("b, img, script, [onclick]") == []
+        assert browser.texts(FOREIGN) == []
         for selector in selectors:
             assert any(MARKUP in each for each in browser.exact_texts(selector)), selector
 
@@ -116,16 +124,18 @@ def test_markup_in_an_unknown_effect(browser, operator):
     browser.element("#keys").send_keys(f"{MARKUP}\n{MARKUP}?")
     browser.click("See how many match")
     shows(".lead", ".warning", ".matched")
-    browser.click("Record the remaining lines as done")
+    browser.element("[name=containing]").send_keys(MARKUP + "!")
+    browser.click("Leave them out")
+    shows(".notice", ".matched label")
     browser.element("[name=start]").send_keys(MARKUP)
     browser.element("[name=end]").send_keys(str(value("SELECT now()")))
-    browser.click("See which to redo…")
-    shows(".error")
+    browser.click("Continue…")
+    shows("[role=alert]")
     browser.element("[name=start]").clear()
     browser.element("[name=start]").send_keys("2000-01-01")
-    browser.click("See which to redo…")
+    browser.click("Continue…")
     shows(".copyable")
-    browser.click("Redo 1 effect")
+    browser.click("Record 1 effect as done and redo 1")
     assert sql("SELECT action, message_id FROM idem_resolution WHERE action IN ('done', 'redo') "
                "ORDER BY 1") == [("done", f"effect:{MARKUP}"), ("redo", f"effect:{ODD_ID}")]
 

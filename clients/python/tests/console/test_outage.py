@@ -76,7 +76,7 @@ def test_a_page_follows_its_replay(browser):
     browser.click("Replay")
     sql("CALL run_application(10)")
     browser.wait_for("document.querySelector('.state h2')?.textContent == 'Processed'")
-    assert browser.texts("meta[http-equiv]") == []
+    assert browser.texts("[data-watching]") == [] and browser.text(".notice") == "Replayed."
 
 
 @pytest.mark.one_edition

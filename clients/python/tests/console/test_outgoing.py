@@ -165,20 +165,28 @@ def test_a_replay_is_offered_where_it_helps(operator):
     assert "Dismiss…" in page.text and "Replay" not in page.text
 
 
-def test_a_refresh_does_not_clear_the_answers(operator):
-    send_emails(2, keyed=True)
-    refuse("mailbox full", 1)
-    sql("SELECT idem_settle_cause('news', 'unsent', 'mailbox full', 'replay')")
-    assert b"refresh" in operator.get("/causes", watch=1).body
-    interrupt(2)
-    assert b"refresh" not in operator.get("/causes", watch=1).body
+def test_a_colleagues_decision_costs_no_other_answer(browser):
+    send_emails(4, keyed=True)
+    interrupt(1, 2, 3, 4)
+    browser.click("Causes")
+    for number, action in [(1, "done"), (2, "done"), (3, "redo"), (4, "redo")]:
+        browser.element(f"[name='{answer(number)}'][value={action}]").click()
+    sql("SELECT idem_settle('effect:2', 'news', 'attempt 1', 'redo')")
+    sql("SELECT idem_extend('effect:4', 'news', '1 hour', 1)")
+    browser.click("Record the answers")
+
+    assert browser.text("h1") == "Recorded 2 of 4 answers"
+    assert sorted(browser.texts(".answers tbody tr")) == [
+        "2 It was settled or tried again meanwhile. It happened",
+        "4 Its lease has not ended, so it may still happen. It did not"]
+    assert (stored(), stored(parked=True)) == ([2, 3], [4])
+    browser.click("2")
+    assert "Abandoned and replayed by postgres" in browser.texts(".history dd")
 
 
-def test_answers_are_recorded_together_or_not_at_all(operator, monitor):
+def test_malformed_answers_change_nothing(operator):
     send_emails(2, keyed=True)
     interrupt(1, 2)
-    assert "Key 1 " in monitor.get("/causes").text
-    assert operator.post("/effects", {answer(1): "done", answer(2, 7): "redo"}).status == 409
-    for form in [{}, {"id=1": "done"}, {answer(1): "complete"}]:
+    for form in [{}, {answer(2): "done", "id=1": "done"}, {answer(1): "complete"}]:
         assert operator.post("/effects", form).status == 400
     assert stored(parked=True) == [1, 2]

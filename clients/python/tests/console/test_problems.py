@@ -147,8 +147,8 @@ def test_a_replay_that_fails_again(operator):
     assert "3 waiting for your application" in operator.get("/causes").text
     sql("CALL run_application(10)")
     page = operator.get("/causes", watch=1)
-    assert "Replay: 3 of 3 left" in page.text and "waiting for" not in page.text
-    assert b"refresh" not in page.body
+    assert "Replay finished: 3 failed again" in page.text and "waiting for" not in page.text
+    assert b"data-watching" not in page.body
 
 
 def test_every_state_of_a_message(operator):

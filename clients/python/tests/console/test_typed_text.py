@@ -1,8 +1,7 @@
 """What an operator has typed survives whatever happens to the page."""
 import pytest
 from consoles import DATABASE, sql, value
-from selenium.webdriver.common.keys import Keys
-from test_unknown_effects import EMAILS, interrupt, key
+from test_unknown_effects import EMAILS, interrupt, key, numbers_in
 
 pytestmark = pytest.mark.one_edition
 
@@ -80,13 +79,17 @@ def test_pasted_keys_outlast_an_outage(browser, operator):
     assert browser.text("h1") == "1 of 1 effect matched"
 
 
-def test_a_page_does_not_refresh_around_the_search_box(browser, operator):
-    sql("SELECT idem_replay('billing')")
-    for url in [operator.url("/causes", watch=1),
-                operator.url("/message", consumer="billing", id="order-2001", watch=1)]:
-        browser.open(url)
-        assert browser.texts("meta[http-equiv]") and browser.texts("input:not([type=hidden])") == []
-        browser.open(browser.script("return document.querySelector('a.search').href"))
-        assert browser.texts("meta[http-equiv]") == []
-        browser.navigate(lambda: browser.press("order-1002", Keys.ENTER))
-        assert browser.text("h1") == "order-1002"
+def test_answers_outlast_an_outage(browser):
+    interrupt(1, 2)
+    browser.click("Causes")
+    browser.element(f"[name*='{key(1)}'][value=done]").click()
+    browser.element(f"[name*='{key(2)}'][value=redo]").click()
+    allow_connections(False)
+    try:
+        browser.click("Record the answers")
+    finally:
+        allow_connections(True)
+    assert set(browser.texts(".answers tbody tr")) == {
+        f"{key(1)} It happened", f"{key(2)} It did not"}
+    browser.click("Send it again")
+    assert (numbers_in("completed"), numbers_in("abandoned")) == ([1], [2])

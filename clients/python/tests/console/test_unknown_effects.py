@@ -1,5 +1,6 @@
 """What the console shows of effects with an unknown outcome, and settling many by their keys."""
 import html
+import json
 import re
 import subprocess
 import uuid
@@ -8,6 +9,7 @@ from urllib.parse import urlencode
 
 import pytest
 from consoles import DATABASE, TOP, sql, value, wait_until
+from selenium.webdriver.common.keys import Keys
 
 EMAILS = {"consumer": "shop", "name": "email"}
 ALL_TIME = {"start": "2000-01-01 00:00"}
@@ -55,15 +57,25 @@ def numbers_in(state, name="email"):
     return [number for number in range(100) if f"effect:{key(number, name)}" in ids]
 
 
-def form_of(page, action):
-    """The hidden fields of the form that posts to this path."""
-    form = re.search(f'action="{action}\\?.*?</form>', page.body.decode(), re.S)[0]
-    return {name: html.unescape(text)
-            for name, text in re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', form)}
+def form_of(page):
+    """The hidden fields of the last step."""
+    return {name: html.unescape(text) for name, text
+            in re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', page.body.decode())}
 
 
 def paste(operator, *lines, **scope):
-    return operator.post("/effects/keys", {"keys": "\r\n".join(lines)}, **scope or EMAILS)
+    """Returns the second step."""
+    form = {"keys": "\r\n".join(lines)}
+    return operator.follow(operator.post("/effects/keys", form, **scope or EMAILS))
+
+
+def last_step(operator, form, **scope):
+    return operator.follow(
+        operator.post("/effects/review", form, step="confirm", **scope or EMAILS))
+
+
+def confirm(operator, page, **scope):
+    return operator.post("/effects/confirm", form_of(page), **scope or EMAILS)
 
 
 def run_script(name, **variables):
@@ -229,18 +241,16 @@ def test_pasting_keys_and_redoing_the_others(browser, operator):
     browser.click("See how many match")
     assert browser.text("h1") == "3 of 8 effects matched" and numbers_in("completed") == []
 
-    take_over(3)
-    browser.click("Record the remaining lines as done")
-    assert browser.text(".notice").startswith("Recorded 2 effects as done. Skipped 1 that")
-    assert browser.text("h1") == "6 effects still have an unknown outcome"
-
     browser.element("[name=start]").send_keys(ALL_TIME["start"])
-    browser.element("[name=end]").send_keys(now())
-    browser.click("See which to redo…")
-    assert browser.text("h1") == "Perform 5 effects again?" and numbers_in("abandoned") == []
+    browser.navigate(lambda: browser.element("[name=end]").send_keys(now(), Keys.ENTER))
+    assert browser.text("h1") == "Record 3 effects as done and redo 5?"
+    assert numbers_in("completed") == numbers_in("abandoned") == []
+    take_over(3)
     take_over(4)
-    browser.click("Redo 5 effects")
-    assert browser.text(".notice").startswith("4 effects will be performed again. Skipped 1 that")
+    browser.click("Record 3 effects as done and redo 5")
+    assert browser.texts(".notice") == [
+        "Recorded 2 effects as done, and 4 will be performed again.",
+        "Skipped 2 that had been settled or tried again meanwhile."]
 
     assert numbers_in("completed") == [1, 2] and numbers_in("abandoned") == [5, 6, 7, 8]
     assert numbers_in("needs_reconciliation") == [3, 4]
@@ -258,11 +268,11 @@ def test_a_redo_keeps_to_the_period(operator):
     take_over(4)  # was_done may have had it performed after the export
     interrupt(8, 8)
 
-    page = operator.post("/effects/others", period, **EMAILS)
-    assert "Perform 2 effects again?" in page.text and "5 effects stay unknown" in page.text
+    page = last_step(operator, period)
+    assert "as done and redo 2?" in page.text and "5 effects stay unknown" in page.text
     # Its process was only cut off from the database.
     sql("SELECT idem_extend(%s::text, 'shop', '1 hour', 1)", f"effect:{key(5)}")
-    assert operator.post("/effects/redo", form_of(page, "/effects/redo"), **EMAILS).status == 303
+    assert confirm(operator, page).status == 303
     assert numbers_in("abandoned") == [6]
 
 
@@ -273,7 +283,7 @@ def test_a_log_that_lacks_completed_effects_of_its_period_is_questioned(operator
 
     def preview(*numbers):
         keys = "\n".join(map(key, numbers))
-        return operator.post("/effects/others", period | {"keys": keys}, **EMAILS).text
+        return last_step(operator, period | {"keys": keys}).text
 
     complete(1)
     start = now()
@@ -285,24 +295,24 @@ def test_a_log_that_lacks_completed_effects_of_its_period_is_questioned(operator
     complete(6)
 
     assert re.search(f"The log lacks 1 of the effects .*{key(2)}", preview(3))
-    assert "Perform 1 effect again?" in preview(2, 3) and "The log lacks" not in preview(2, 3)
+    assert "and redo 1?" in preview(2, 3) and "The log lacks" not in preview(2, 3)
 
 
 def test_an_empty_log_redoes_nothing(operator):
     interrupt(1, 2)
     period = ALL_TIME | {"end": now()}
-    page = operator.post("/effects/others", period | {"keys": key(1)}, **EMAILS)
-    confirmed = form_of(page, "/effects/redo")
-    for path, form in [("/effects/others", period), ("/effects/redo", confirmed)]:
-        refusal = operator.post(path, form | {"keys": " \r\n"}, **EMAILS)
-        assert numbers_in("abandoned") == []
-        assert refusal.status == 400 and "an empty log" in refusal.text
+    confirmed = form_of(last_step(operator, period | {"keys": key(1)}))
+    empty = {"keys": " \r\n"}
+    assert "an empty log" in paste(operator, empty["keys"]).text
+    assert "settles none" in last_step(operator, period | empty).text
+    operator.post("/effects/confirm", confirmed | empty, **EMAILS)
+    assert numbers_in("abandoned") == []
 
 
 def test_a_redo_after_a_restore_needs_the_period_that_the_page_shows(operator, tmp_path):
     def ask(start, end):
         period = {"keys": key(99), "start": start, "end": end}
-        return operator.post("/effects/others", period, **EMAILS)
+        return last_step(operator, period)
 
     interrupt(1, 2, has_raised=False)
     sql("SELECT idem_import(%s::text, 'shop')", f"effect:{key(99)}")
@@ -318,11 +328,11 @@ def test_a_redo_after_a_restore_needs_the_period_that_the_page_shows(operator, t
 
     shown = "complete from (.*? UTC) until (.*? UTC)"
     refusal = ask(restored_at, now()).text
-    assert "covers none" in refusal
+    assert "settles none" in refusal
     start, end = re.search(shown, paste(operator, key(99)).text).groups()
     assert re.search(shown, refusal).groups() == (start, end)
     wait_until(lambda: value("SELECT now() >= %s::timestamptz", end))
-    operator.post("/effects/redo", form_of(ask(start, end), "/effects/redo"), **EMAILS)
+    confirm(operator, ask(start, end))
     assert numbers_in("abandoned") == [1, 2]
 
 
@@ -331,13 +341,17 @@ def test_a_bad_period_loses_no_keys(operator):
     for start, end, complaint in [
         ("01/02/2020", now(), "is not a time"), (now(), "2000-01-01", "The period is empty"),
         ("2000-01-01 00:00 UTC", "9999-01-01", "ends in the future"),
+        ("2000-01-01", "", "The period is incomplete"),
     ]:
         period = {"keys": key(1), "start": start, "end": end}
-        page = operator.post("/effects/others", period, **EMAILS)
-        assert (page.status, page.field("keys")) == (400, key(1)) and complaint in page.text
-        assert operator.post("/effects/redo", period | {"attempts": "{}"}, **EMAILS).status == 400
-    for attempts in ["", "[1]", "{}"]:
-        assert operator.post("/effects/done", {"attempts": attempts}, **EMAILS).status == 400
+        page = last_step(operator, period)
+        assert page.status == 400 and complaint in page.text
+        assert {name: page.field(name) for name in period} == period
+        form = period | {"decisions": json.dumps({f"effect:{key(2)}": [1, "redo"]})}
+        assert operator.post("/effects/confirm", form, **EMAILS).status == 400
+    for decisions in ["", "[1]", "{}"]:
+        form = {"keys": key(1), "decisions": decisions}
+        assert operator.post("/effects/confirm", form, **EMAILS).status == 400
 
 
 @pytest.mark.one_edition
@@ -353,7 +367,7 @@ def test_keys_as_providers_and_spreadsheets_write_them(operator):
         key(5).replace("-", ""), f"postfix/cleanup[250]: 4F2: message-id=<{key(6)}@shop.example>",
         key(7)[:-1], '"<order 7@shop.example>"', "a@b", f"refund-{key(9)}")
     assert "No key was recognized in 2 of 12 lines" in page.text
-    operator.post("/effects/done", form_of(page, "/effects/done"), **EMAILS)
+    confirm(operator, last_step(operator, form_of(page)))
     left = sql("SELECT substr(message_id, 8) FROM idem_attention WHERE consumer = 'shop'")
     assert {each for (each,) in left} == {key(7), key(8), key(9), "250"}
 
@@ -368,15 +382,15 @@ def test_a_log_without_a_key_of_the_consumer_redoes_nothing(operator, tmp_path):
     run_script("carry_over", provider_keys=tmp_path / "keys.csv", consumer="shop")
     period = ALL_TIME | {"end": now()}
     for own in (key(1), "<order 7@shop.example>", f"250 OK {key(7)}"):
-        page = operator.post("/effects/others", period | {"keys": own}, **EMAILS)
-        assert "Perform 2 effects again?" in page.text
-    confirmed = form_of(page, "/effects/redo")
+        page = last_step(operator, period | {"keys": own})
+        assert "Record 0 effects as done and redo 2?" in page.text
+    confirmed = form_of(page)
 
     for foreign in ("Message-ID", "0100018d-relay,delivered\0" * 500, key(97), key(98), key(99)):
         preview = paste(operator, foreign)
-        assert "no key of this consumer" in preview.text and "See which" not in preview.text
-        for path, form in [("/effects/others", period), ("/effects/redo", confirmed)]:
-            assert operator.post(path, form | {"keys": foreign}, **EMAILS).status == 400
+        assert "no key of this consumer" in preview.text and "Continue" not in preview.text
+        assert "settles none" in last_step(operator, period | {"keys": foreign}).text
+        operator.post("/effects/confirm", confirmed | {"keys": foreign}, **EMAILS)
     assert "None of the pasted UUIDs" in preview.text and numbers_in("abandoned") == []
 
     attempt = urlencode({"consumer": "shop", "id": f"effect:{key(2)}", "entry": "attempt 1"})
@@ -408,20 +422,20 @@ def test_an_effect_without_its_message_is_not_redone(operator):
         sql("SELECT idem_settle(%s::text, 'shop', 'unsent', 'discard')", incoming)
     page = paste(operator, key(1), consumer="shop")
     assert "nothing to perform again" in page.text
-    operator.post("/effects/done", form_of(page, "/effects/done"), consumer="shop")
-    page = operator.post("/effects/others", ALL_TIME | {"end": now(), "keys": key(1)},
-                         consumer="shop")
-    assert "covers none" in page.text and numbers_in("completed") == [1]
+    page = last_step(operator, ALL_TIME | {"end": now(), "keys": key(1)}, consumer="shop")
+    assert "Record 1 effect as done and redo 0?" in page.text
+    confirm(operator, page, consumer="shop")
+    assert numbers_in("completed") == [1] and numbers_in("abandoned") == []
 
 
 def test_only_the_consumers_operator_settles(operator, monitor):
     interrupt(1, 1)
-    form = form_of(paste(operator, key(1)), "/effects/done")
+    form = form_of(last_step(operator, {"keys": key(1)}))
     del form["csrf"]
     sql("SELECT idem_register('shop', owner => 'app')")
     page = operator.get("/causes", consumer="shop").text
     assert "reader1@example.org" in page and "Paste" not in page
     for client in (operator, monitor):
         assert client.get("/effects/keys", **EMAILS).status == 403
-        assert client.post("/effects/done", form, **EMAILS).status == 403
+        assert client.post("/effects/confirm", form, **EMAILS).status == 403
     assert numbers_in("completed") == []

@@ -4,7 +4,7 @@ from collections import defaultdict
 from flask import Blueprint, abort, flash, redirect, render_template, request, url_for
 from werkzeug import Response
 
-from . import _entries, _unknown
+from . import _entries, _replays, _unknown
 from ._database import Database, Row, connect
 from ._entries import OF_CONSUMER
 from ._lines import waiting_by_cause
@@ -25,35 +25,6 @@ NEVER_RETRIED = """
     SELECT name AS consumer, coalesce(cause, idem_cause(reason)) AS cause, count(*) AS messages
     FROM idem_letter JOIN idem_consumer USING (consumer_id)
     WHERE kind <> 'message' AND settled_at IS NULL AND superseded = 0 GROUP BY 1, 2"""
-
-# idem_settle_cause() records "messages: 240, cause: ..." in place of a message id. So the
-# progress also covers replays made in SQL or by a colleague. A later dismissal ends it.
-REPLAYS = f"""
-    SELECT * FROM (
-        SELECT DISTINCT ON (consumer, cause) consumer, part[2] AS cause,
-               part[1]::bigint AS messages, action, resolved_at, role
-        FROM idem_resolution,
-             regexp_match(message_id, '^messages: ([0-9]{{1,18}}), cause: (.*)$') part
-        WHERE resolved_at > now() - interval '1 hour' AND action IN ('replay', 'dismiss')
-          AND changed AND part IS NOT NULL AND {OF_CONSUMER}
-        ORDER BY consumer, cause, resolved_at DESC) latest
-    WHERE action = 'replay' ORDER BY resolved_at DESC LIMIT 3"""
-
-# Counts only messages that were stored by the time of the replay.
-PROGRESS = """
-    SELECT count(*) FILTER (WHERE settled_as = 'processed') AS processed,
-           count(*) FILTER (WHERE settled_at IS NULL) AS remaining,
-           count(*) FILTER (WHERE settled_at IS NULL AND is_pending) AS pending
-    FROM (SELECT consumer_id, settled_at, settled_as,
-                 due_at IS NOT NULL OR leased_until IS NOT NULL
-          FROM idem_letter
-          WHERE cause = %(cause)s AND superseded = 0 AND first_at <= %(resolved_at)s
-            AND (settled_at < %(resolved_at)s) IS NOT TRUE
-          UNION ALL
-          SELECT consumer_id, NULL, NULL, parked IS NULL FROM idem_outbox
-          WHERE cause = %(cause)s AND stored_at <= %(resolved_at)s
-         ) replayed (consumer_id, settled_at, settled_as, is_pending)
-    WHERE consumer_id = (SELECT consumer_id FROM idem_consumer WHERE name = %(consumer)s)"""
 
 ONE_CAUSE = """
     SELECT * FROM idem_causes
@@ -140,7 +111,7 @@ def _count_replayable(database: Database, causes: list[Row], effects: list[Unkno
 def show_all() -> str:
     database = connect()
     consumer = request.args.get("consumer")
-    replays = database.rows(REPLAYS, consumer=consumer) if database.reads_contents else []
+    replays = _replays.recent(database, consumer)
     database.prefer_hashing()
     causes = database.rows(CAUSES, consumer=consumer, **paging())
     effects = _unknown.find(database, consumer)
@@ -153,8 +124,7 @@ def show_all() -> str:
         untried=_entries.one_page(database, _entries.IS_NEVER_TRIED, consumer, **others),
         mismatches=_entries.one_page(database, _entries.IS_MISMATCH, consumer),
         mismatch_counts=database.rows(_entries.MISMATCH_COUNTS, consumer=consumer),
-        drains=[(replay, database.row(PROGRESS, **vars(replay))) for replay in replays],
-        waiting=waiting_by_cause(database, consumer), **paging())
+        replays=replays, waiting=waiting_by_cause(database, consumer), **paging())
 
 
 @pages.get("/cause")
@@ -205,6 +175,8 @@ def settle() -> Response:
         raise Problem(409, "This cause has grown",
                       f"You confirmed {confirmed:,}, but it now covers {settled:,} messages. "
                       "Nothing was changed; look at them again before you decide.")
+    if action == "replay" and settled:
+        _replays.follow(database, **_cause_key(), until=request.form["until"])
     database.commit()
     _report(action, settled, confirmed)
     return redirect(url_for(".show_all", watch=1 if action == "replay" else None), 303)
@@ -232,6 +204,8 @@ def replay_all() -> Response:
         raise Problem(409, "There are more failed messages now",
                       f"You confirmed {confirmed:,}, but there are {result.listed:,}. "
                       "Nothing was changed; look at them again before you decide.")
+    if result.replayed:
+        _replays.follow(database, request.args["consumer"], "letter", None, request.form["until"])
     database.commit()
     _report("replay", result.replayed, confirmed)
     return redirect(url_for(".show_all", watch=1), 303)

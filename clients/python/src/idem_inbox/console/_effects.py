@@ -1,8 +1,9 @@
 """Connects an effect's two-phase record with the outgoing message that it performs."""
+from dataclasses import dataclass
 from datetime import UTC
 from urllib.parse import parse_qsl
 
-from flask import Blueprint, abort, flash, redirect, request, url_for
+from flask import Blueprint, abort, flash, redirect, render_template, request, url_for
 from werkzeug import Response
 
 from ._content import OF_MESSAGE
@@ -73,26 +74,39 @@ def refuse_early_denial(database: Database, attempt: dict[str, str], action: str
                       "Nothing was changed; ask the provider again after that.")
 
 
+@dataclass
+class Answer:
+    attempt: dict[str, str]
+    action: str
+    obstacle: str | None = None  # why it was not recorded
+
+
+def submitted_answers() -> list[Answer]:
+    """Each field's name is an attempt, as a query string. The error page calls this too."""
+    return [Answer(dict(parse_qsl(name)), action) for name, action in sorted(request.form.items())
+            if name not in ("csrf", FORM_FIELD)]
+
+
 @pages.post("/effects")
-def settle() -> Response:
-    """Records several outcomes, or none. Each field's name is an attempt, as a query string."""
-    answers = [(dict(parse_qsl(name)), action)
-               for name, action in sorted(request.form.items())
-               if name not in ("csrf", FORM_FIELD)]
+def settle() -> Response | str:
+    """Records each answer that still applies, and shows the others."""
+    answers = submitted_answers()
     if not answers:
         raise Problem(400, "Nothing was chosen", "Say of at least one effect whether it happened.")
-    for attempt, action in answers:
-        if attempt.keys() != {"consumer", "id", "entry"} or action not in ("done", "redo"):
-            abort(400)
+    if any(each.attempt.keys() != {"consumer", "id", "entry"} or each.action not in ("done", "redo")
+           for each in answers):
+        abort(400)
     database = connect()
     places = {(effect.consumer, effect.id): place
               for place, effect in enumerate(in_lock_order(find(database, None)))}
-    answers.sort(key=lambda answer: places.get((answer[0]["consumer"], answer[0]["id"]), -1))
-    for attempt, action in answers:
-        refuse_early_denial(database, attempt, action)
-        if not database.row(SETTLE, **attempt, action=action).changed:
-            raise Problem(409, "An attempt has ended meanwhile",
-                          f"{attempt['id']} was settled or taken over, so nothing was changed.")
+    answers.sort(key=lambda each: places.get((each.attempt["consumer"], each.attempt["id"]), -1))
+    for answer in answers:
+        if answer.action == "redo" and database.row(IS_LEASED, **answer.attempt):
+            answer.obstacle = "Its lease has not ended, so it may still happen."
+        elif not database.row(SETTLE, **answer.attempt, action=answer.action).changed:
+            answer.obstacle = "It was settled or tried again meanwhile."
     database.commit()
+    if skipped := [answer for answer in answers if answer.obstacle]:
+        return render_template("skipped_answers.html", answers=answers, skipped=skipped)
     flash(f"Recorded {len(answers)} outcome{'' if len(answers) == 1 else 's'}.")
     return redirect(url_for("causes.show_all"), 303)

@@ -9,9 +9,10 @@ from werkzeug import Response
 from ._options import Options
 from ._problem import Problem
 
-# The pages have no scripts and no inline styles.
+# The pages have no inline scripts or styles. With nosniff, no stored body can pass for a script.
 HEADERS = {
     "Content-Security-Policy": "default-src 'none'; style-src 'self'; img-src 'self'; "
+                               "script-src 'self'; connect-src 'self'; "
                                "form-action 'self'; frame-ancestors 'none'; base-uri 'none'",
     "X-Content-Type-Options": "nosniff",
     "Referrer-Policy": "no-referrer",

@@ -94,4 +94,4 @@ def dismiss() -> Response:
     if dismissed == 0:
         raise Problem(409, "Nothing was changed", "These messages are settled already.")
     flash(f"Dismissed {dismissed:,} message{'' if dismissed == 1 else 's'}.")
-    return redirect(url_for("dismissals.show"), 303)
+    return redirect(url_for("dismissals.show_all"), 303)

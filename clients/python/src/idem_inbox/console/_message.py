@@ -51,6 +51,9 @@ OUTGOING = f"""
     FROM idem_outbox WHERE {_content.OF_MESSAGE} HAVING count(*) > 0"""
 
 # The record of a letter is completed too, but that only keeps copies out.
+#
+# An undo is recorded as "messages: 1", without the id. If this message's own dismissal has ended
+# without a restore, one of the undos before its next decision has ended it.
 HISTORY = f"""
     WITH letter AS (
         SELECT first_at, last_at, received, settled_at, settled_as FROM idem_letter
@@ -61,10 +64,26 @@ HISTORY = f"""
         WHERE consumer = %(consumer)s AND message_id = %(id)s AND state <> 'abandoned'
           AND NOT EXISTS (SELECT FROM letter WHERE settled_as IS DISTINCT FROM 'forgotten')
     ), decision AS (
-        SELECT resolved_at, action, role::text FROM idem_resolution
+        SELECT resolved_at, action, role::text, entry FROM idem_resolution
         WHERE consumer = %(consumer)s AND message_id = %(id)s AND changed
+    ), dismissal AS (
+        SELECT resolved_at AS began_at,
+               least(next_at, CASE WHEN settled_at > resolved_at THEN settled_at END,
+                     now()) AS ended_by
+        FROM letter, (SELECT resolved_at, action, lead(resolved_at) OVER w AS next_at,
+                             lead(action) OVER w AS next_action
+                      FROM decision WHERE entry = 'letter' WINDOW w AS (ORDER BY resolved_at)) d
+        WHERE action = 'dismiss' AND first_at < resolved_at
+          AND next_action IS DISTINCT FROM 'restore'
+          AND (settled_at <= resolved_at) IS NOT TRUE
+    ), undo AS (
+        SELECT min(resolved_at) AS earliest, max(resolved_at) AS latest,
+               CASE count(DISTINCT role) WHEN 1 THEN min(role::text) END AS role
+        FROM dismissal JOIN idem_resolution ON resolved_at BETWEEN began_at AND ended_by
+        WHERE consumer = %(consumer)s AND message_id = 'messages: 1' AND action = 'restore'
+        GROUP BY began_at
     )
-    SELECT * FROM (
+    SELECT *, NULL AS latest FROM (
         SELECT first_at, CASE WHEN received THEN 'stored' ELSE 'failed' END, NULL FROM letter
         UNION ALL
         SELECT last_at, 'tried', NULL FROM letter WHERE last_at > first_at
@@ -80,9 +99,12 @@ HISTORY = f"""
         SELECT first_at, CASE fingerprint WHEN '' THEN 'failed' ELSE 'mismatch' END, NULL
         FROM idem_quarantine WHERE {_content.OF_MESSAGE}
         UNION ALL
-        SELECT * FROM decision
+        SELECT resolved_at, action, role FROM decision
     ) events (moment, event, role)
-    WHERE moment IS NOT NULL ORDER BY moment DESC LIMIT 50"""
+    WHERE moment IS NOT NULL
+    UNION ALL
+    SELECT earliest, 'undo', role, latest FROM undo
+    ORDER BY moment DESC LIMIT 50"""
 
 
 def message_key() -> dict[str, str]:
@@ -136,15 +158,18 @@ def show() -> str:
         chosen = contents[0].name if contents else None
     effect = _effects.unfinished_of(database, key)
     unknown = _unknown.find(database, key["consumer"]) if effect else []
+    history = database.rows(HISTORY, **key)
+    moments = {step.moment for step in history}
     return render_template(
         "message.html", key=key, entries=entries, record=database.row(RECORD, **key),
         letter=database.row(LETTER, **key), outgoing=database.row(OUTGOING, **key),
-        history=database.rows(HISTORY, **key), contents=contents, line=line,
+        history=history, contents=contents, line=line,
         order_key=_lines.stored_key(database, key), queues=_keys.sent_with(database, key),
         sender=_effects.sender_of(database, key), effect=effect,
         is_repeated=effect and _effects.is_repeated(database, unknown, key),
         unknown=sum(row.message_id == key["id"] for row in _unknown.failed_messages(unknown)),
-        bulk_decisions=_bulk_decisions.concerning(database, key),
+        bulk_decisions=[each for each in _bulk_decisions.concerning(database, key)
+                        if each.resolved_at not in moments],
         content=chosen and _content.load(database, key, chosen, _content.LARGEST_SHOWN))
 
 

@@ -1,26 +1,31 @@
-"""Settling many unknown effects by the provider's log.
+"""Settling many unknown effects by the provider's log: paste it, review its records, and confirm.
 
-Each form carries the pasted text on, so that no step redoes an effect that the provider has. A
-provider knows nothing of other effects, so all steps concern one consumer and one effect's name.
+A provider knows nothing of other effects, so all steps concern one consumer and one effect's name.
+
+The first two steps keep a draft and redirect, so the browser's Back button finds the ticks again.
+The last form carries all that was entered, so it settles what its page has shown.
 """
 import json
-from dataclasses import dataclass
+from collections import Counter
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
+from typing import Any
 
-from flask import Blueprint, abort, flash, redirect, render_template, request, url_for
+from flask import Blueprint, abort, flash, redirect, render_template, request, session, url_for
 from werkzeug import Response
 
 from . import _pasted_keys, _unknown
 from ._database import Database, Row, connect
+from ._memory import Memory
 from ._problem import Problem
 from ._unknown import UnknownEffect
 
 pages = Blueprint("reconciling", __name__, url_prefix="/effects")
 
 SETTLE_ALL = """
-    SELECT count(*) FILTER (WHERE idem_settle(id, %(consumer)s, 'attempt ' || attempt, %(action)s))
-           AS settled
-    FROM unnest(%(ids)s::text[], %(attempts)s::int[]) confirmed(id, attempt)"""
+    SELECT action, idem_settle(id, %(consumer)s, 'attempt ' || attempt, action) AS changed
+    FROM unnest(%(ids)s::text[], %(attempts)s::int[], %(actions)s::text[])
+         confirmed(id, attempt, action)"""
 
 # A record that a restore has made from a provider's file alone may have one of the provider's ids.
 IS_ANY_RECORDED = """
@@ -41,21 +46,68 @@ COMPLETED_IN_PERIOD = """
                         AND changed AND action IN ('done', 'complete'))
     ORDER BY completed_at DESC"""
 
-Attempts = dict[str, int]  # by the record's id
+Period = tuple[datetime, datetime]
 
 
 @dataclass
-class Comparison:
-    pasted: _pasted_keys.Match
-    matching: list[UnknownEffect]
-    others: list[UnknownEffect]
-    is_foreign: bool  # no pasted key is the consumer's, so a missing key proves nothing
+class Draft:
+    """What the operator has entered."""
 
-    @property
-    def needed(self) -> tuple[datetime, datetime] | None:
-        """The period that covers the others. Pages show whole seconds, so its end is rounded up."""
-        ends = [effect.until for effect in self.others if effect.messages and effect.until]
-        return (self.others[0].since, max(ends) + timedelta(microseconds=999_999)) if ends else None
+    keys: str
+    omit: set[str]  # the ticks of the records that are left out
+    start: str
+    end: str
+
+    @classmethod
+    def submitted(cls) -> "Draft":
+        form = request.form
+        return cls(form["keys"], set(form.getlist("omit")), form.get("start", "").strip(),
+                   form.get("end", "").strip())
+
+
+_drafts: Memory[tuple[str | None, ...], Draft] = Memory(20)
+
+
+class Comparison:
+    """Without a name in the URL, this concerns the effects that have no outgoing message."""
+
+    def __init__(self, database: Database, draft: Draft) -> None:
+        consumer = request.args["consumer"]
+        self.draft = draft
+        self.effects = [effect for effect in _unknown.find(database, consumer)
+                        if effect.name == request.args.get("name")]
+        self.pasted = pasted = _pasted_keys.match(draft.keys, (each.key for each in self.effects))
+        ticks = [tick for record in pasted.records for tick in record.ticks.items()]
+        self.accepted = {key for tick, key in ticks if tick not in draft.omit}
+        self.left_out = {key for tick, key in ticks if tick in draft.omit}
+        self.done = [effect for effect in self.effects if effect.key in self.accepted]
+        self.others = [effect for effect in self.effects if effect.key not in self.accepted]
+        # If no pasted key is the consumer's, a missing key proves nothing.
+        self.is_foreign = not (pasted.keys or _is_any_recorded(database, consumer, pasted.uuids)
+                               or _is_any_recorded(database, consumer, pasted.other_readings()))
+
+    def redone(self, period: Period | None) -> list[UnknownEffect]:
+        """An effect can have happened at any time from its first attempt until its lease ended."""
+        return [effect for effect in self.others
+                if period and effect.messages and effect.until
+                and period[0] <= effect.since and effect.until <= period[1]]
+
+    def decisions(self, period: Period | None) -> dict[str, tuple[int, str]]:
+        """The attempt and the action, by the record's id."""
+        return ({effect.id: (effect.attempt, "done") for effect in self.done}
+                | {effect.id: (effect.attempt, "redo") for effect in self.redone(period)})
+
+
+def _scope() -> dict[str, Any]:
+    return {"consumer": request.args["consumer"], "name": request.args.get("name")}
+
+
+def _draft_key() -> tuple[str | None, ...]:
+    return session["csrf"], *_scope().values()
+
+
+def _draft() -> Draft:
+    return _drafts.get(_draft_key()) or Draft("", set(), "", "")
 
 
 def _connect() -> Database:
@@ -70,62 +122,20 @@ def _is_any_recorded(database: Database, consumer: str, keys: set[str]) -> bool:
     return bool(keys and database.rows(IS_ANY_RECORDED, consumer=consumer, keys=list(keys)))
 
 
-def _compare(database: Database) -> Comparison:
-    """Without a name in the URL, this concerns the effects that have no outgoing message."""
-    consumer = request.args["consumer"]
-    effects = [effect for effect in _unknown.find(database, consumer)
-               if effect.name == request.args.get("name")]
-    pasted = _pasted_keys.match(request.form.get("keys", ""), (effect.key for effect in effects),
-                                set(request.form.getlist("omit", type=int)))
-    is_foreign = not (pasted.keys or pasted.omitted
-                      or _is_any_recorded(database, consumer, pasted.uuids)
-                      or _is_any_recorded(database, consumer, pasted.other_readings()))
-    return Comparison(pasted, [effect for effect in effects if effect.key in pasted.keys],
-                      [effect for effect in effects if effect.key not in pasted.keys], is_foreign)
+def _needed(effects: list[UnknownEffect]) -> Period | None:
+    """The period that covers them. Pages show whole seconds, so its end is rounded up."""
+    ends = [effect.until for effect in effects if effect.messages and effect.until]
+    return (effects[0].since, max(ends) + timedelta(microseconds=999_999)) if ends else None
 
 
 def _render(template: str, compared: Comparison, **values: object) -> str:
-    if not compared.matching and not compared.others:
+    if not compared.effects:
         raise Problem(404, "None of these effects has an unknown outcome",
                       "They have all been settled.")
-    scope = {"consumer": request.args["consumer"], "name": request.args.get("name")}
-    return render_template(template, scope=scope, needed=compared.needed, **vars(compared),
-                           **values)
+    return render_template(template, scope=_scope(), **vars(compared), **values)
 
 
-def _attempts_of(effects: list[UnknownEffect]) -> Attempts:
-    return {effect.id: effect.attempt for effect in effects}
-
-
-def _preview(compared: Comparison, **values: object) -> str:
-    return _render("compare_keys.html", compared,
-                   attempts=json.dumps(_attempts_of(compared.matching)), **values)
-
-
-def _confirmed() -> Attempts:
-    """The attempts that the operator was shown."""
-    try:
-        attempts = json.loads(request.form["attempts"])
-    except (ValueError, RecursionError):
-        abort(400)
-    return attempts if isinstance(attempts, dict) and attempts else abort(400)
-
-
-def _settle(database: Database, effects: list[UnknownEffect], confirmed: Attempts, action: str,
-            report: str) -> str:
-    """Settles the effects that the operator has confirmed, unless they have a new attempt."""
-    attempts = {effect.id: effect.attempt for effect in _unknown.in_lock_order(effects)
-                if confirmed.get(effect.id) == effect.attempt}
-    settled = database.row(SETTLE_ALL, consumer=request.args["consumer"], action=action,
-                           ids=list(attempts), attempts=list(attempts.values())).settled
-    report = report.format(f"{settled:,} effect{'' if settled == 1 else 's'}")
-    if skipped := len(confirmed) - settled:
-        report += f" Skipped {skipped:,} that had been settled or tried again since the preview."
-    return report
-
-
-def _moment(field: str) -> datetime:
-    typed = request.form[field].strip()
+def _moment(typed: str) -> datetime:
     try:
         moment = datetime.fromisoformat(typed.removesuffix("UTC").rstrip())
         return moment.astimezone(UTC) if moment.tzinfo else moment.replace(tzinfo=UTC)
@@ -134,15 +144,14 @@ def _moment(field: str) -> datetime:
                       "Write it as 2030-01-31 14:05, or 2030-01-31 15:05+01:00.") from None
 
 
-def _period(database: Database, compared: Comparison) -> tuple[datetime, datetime]:
-    """The period for which the operator says that the pasted log is complete."""
-    if not compared.pasted.lines:
-        raise Problem(400, "Nothing is redone by an empty log",
-                      "If the provider accepted no call in that period, paste an earlier key.")
-    if compared.is_foreign:
-        raise Problem(400, "Nothing is redone by a log that has no key of this consumer",
-                      "If the provider accepted no call in that period, paste an earlier key.")
-    start, end = _moment("start"), _moment("end")
+def _period(database: Database, compared: Comparison) -> Period | None:
+    """The period for which the operator says that the log is complete, if the log can show that."""
+    draft = compared.draft
+    if compared.is_foreign or not (draft.start or draft.end):
+        return None
+    if not (draft.start and draft.end):
+        raise Problem(400, "The period is incomplete", "Give both times, or neither.")
+    start, end = _moment(draft.start), _moment(draft.end)
     if start >= end:
         raise Problem(400, "The period is empty", "Its start must be before its end.")
     if end > database.now:
@@ -151,73 +160,108 @@ def _period(database: Database, compared: Comparison) -> tuple[datetime, datetim
     return start, end
 
 
-def _covered(effects: list[UnknownEffect], start: datetime, end: datetime) -> list[UnknownEffect]:
-    """An effect can have happened at any time from its first attempt to the end of its lease."""
-    return [effect for effect in effects
-            if effect.messages and effect.until and start <= effect.since and effect.until <= end]
-
-
-def _unlogged(database: Database, start: datetime, end: datetime) -> list[Row]:
+def _unlogged(database: Database, log: str, start: datetime, end: datetime) -> list[Row]:
     """Completed effects that the log lacks. Their records do not say which provider they had."""
     completed = database.rows(COMPLETED_IN_PERIOD, consumer=request.args["consumer"],
                               start=start, end=end)
-    logged = _pasted_keys.match(request.form["keys"], (effect.key for effect in completed)).keys
+    logged = _pasted_keys.match(log, (effect.key for effect in completed)).keys
     return [effect for effect in completed if effect.key not in logged]
+
+
+def _leave_out(database: Database, draft: Draft, text: str) -> None:
+    pasted = Comparison(database, draft).pasted
+    ticks = pasted.ticks_containing(text)
+    draft.omit |= ticks
+    records = sum(not ticks.isdisjoint(record.ticks) for record in pasted.records)
+    # A notice travels in the cookie, which is small.
+    quoted = f'"{text[:100]}"'
+    if records:
+        flash(f"Left out {records:,} of {len(pasted.records):,} records for containing {quoted}.")
+    else:
+        flash(f"No record contains {quoted}, so nothing more was left out.", "warning")
+
+
+def _confirmed() -> dict[str, object]:
+    """The decisions that the operator was shown."""
+    try:
+        decisions = json.loads(request.form["decisions"])
+    except (ValueError, RecursionError):
+        abort(400)
+    return decisions if isinstance(decisions, dict) and decisions else abort(400)
 
 
 @pages.get("/keys")
 def ask() -> str:
-    return _render("paste_keys.html", _compare(_connect()))
+    return _render("paste_keys.html", Comparison(_connect(), _draft()))
 
 
 @pages.post("/keys")
-def compare() -> str:
-    return _preview(_compare(_connect()))
+def paste() -> Response:
+    _connect()
+    _drafts.put(_draft_key(), replace(_draft(), keys=request.form["keys"]))
+    return redirect(url_for(".review", **_scope()), 303)
 
 
-@pages.post("/done")
-def record_done() -> Response | str:
+@pages.post("/review")
+def go_to_step() -> Response:
+    step = request.args["step"]
+    if step not in ("ask", "review", "confirm"):
+        abort(400)
+    database, draft = _connect(), Draft.submitted()
+    # Whichever button was pressed, the operator sees what the text has left out.
+    if text := request.form.get("containing", "").strip():
+        _leave_out(database, draft, text)
+        step = "review" if step == "confirm" else step
+    _drafts.put(_draft_key(), draft)
+    return redirect(url_for(f".{step}", **_scope()), 303)
+
+
+def _review(compared: Comparison, problem: Problem | None = None) -> str:
+    return _render(
+        "review_keys.html", compared, needed=_needed(compared.effects), problem=problem,
+        by_key={effect.key: effect for effect in compared.effects},
+        shown_ticks={tick for record in compared.pasted.records for tick in record.ticks})
+
+
+@pages.get("/review")
+def review() -> str:
+    return _review(Comparison(_connect(), _draft()))
+
+
+@pages.get("/confirm")
+def confirm() -> str | tuple[str, int]:
     database = _connect()
-    compared, confirmed = _compare(database), _confirmed()
-    omitted_keys = {key for line in compared.pasted.omitted for key in line.keys}
-    left_out = confirmed.keys() & {each.id for each in compared.others if each.key in omitted_keys}
-    report = _settle(database, compared.matching,
-                     {record: confirmed[record] for record in confirmed.keys() - left_out},
-                     "done", "Recorded {} as done.")
-    if left_out:
-        report += f" Left out {len(left_out):,}."
-    left = _compare(database)
-    page = _preview(left, report=report) if left.matching or left.others else None
-    database.commit()
-    if page:
-        return page
-    flash(report)
-    return redirect(url_for("causes.show_all"), 303)
-
-
-@pages.post("/others")
-def confirm_redo() -> str | tuple[str, int]:
-    """After a mistake in the period, the form returns with the pasted keys."""
-    database = _connect()
-    compared = _compare(database)
+    compared = Comparison(database, _draft())
     try:
-        start, end = _period(database, compared)
+        period = _period(database, compared)
     except Problem as problem:
-        return _preview(compared, problem=problem), problem.status
-    covered = _covered(compared.others, start, end)
-    return _render("redo_others.html", compared, start=start, end=end, covered=len(covered),
-                   unlogged=_unlogged(database, start, end) if covered else [],
-                   listing=_unknown.one_page(database, covered),
-                   attempts=json.dumps(_attempts_of(covered)))
+        return _review(compared, problem), problem.status
+    redone = compared.redone(period)
+    return _render(
+        "confirm_keys.html", compared, period=period, needed=_needed(compared.others),
+        redone=len(redone), listing=_unknown.one_page(database, redone),
+        unlogged=_unlogged(database, compared.draft.keys, *period) if period and redone else [],
+        decisions=json.dumps(compared.decisions(period)))
 
 
-@pages.post("/redo")
-def redo() -> Response:
-    database = _connect()
-    compared = _compare(database)
-    # A lease can be renewed without a new attempt, so the period is checked again.
-    covered = _covered(compared.others, *_period(database, compared))
-    report = _settle(database, covered, _confirmed(), "redo", "{} will be performed again.")
+@pages.post("/confirm")
+def settle() -> Response:
+    """An effect is skipped if it has a new attempt, or if a renewed lease has left the period."""
+    database, confirmed = _connect(), _confirmed()
+    compared = Comparison(database, Draft.submitted())
+    decisions = compared.decisions(_period(database, compared))
+    ids = [effect.id for effect in _unknown.in_lock_order(compared.effects)
+           if effect.id in decisions and confirmed.get(effect.id) == list(decisions[effect.id])]
+    settled = Counter(row.action for row in database.rows(
+        SETTLE_ALL, consumer=request.args["consumer"], ids=ids,
+        attempts=[decisions[each][0] for each in ids],
+        actions=[decisions[each][1] for each in ids]) if row.changed)
     database.commit()
-    flash(report)
+    # For the effects that remain, the same log must not come back without its ticks.
+    if settled.total() == len(compared.effects):
+        _drafts.forget(_draft_key())
+    flash(f"Recorded {settled['done']:,} effect{'' if settled['done'] == 1 else 's'} as done, "
+          f"and {settled['redo']:,} will be performed again.")
+    if skipped := len(confirmed) - settled.total():
+        flash(f"Skipped {skipped:,} that had been settled or tried again meanwhile.", "warning")
     return redirect(url_for("causes.show_all"), 303)

@@ -72,7 +72,8 @@ def create_app(options: Options, port: int) -> Flask:
         relative=relative_time, of=count_of, number="{:,}".format,
         readable=lambda error: with_line_breaks(g.database.readable(error)),
         utc=lambda moment: moment.astimezone(UTC).strftime("%Y-%m-%d %H:%M:%S UTC"))
-    app.jinja_env.globals.update(states=states, random_token=secrets.token_urlsafe)
+    app.jinja_env.globals.update(states=states, random_token=secrets.token_urlsafe,
+                                 submitted_answers=_effects.submitted_answers)
     app.jinja_env.tests.update(
         settleable=lambda entry: g.database.may_call("idem_settle", entry.consumer))
     _guard.install(app, options, port)
