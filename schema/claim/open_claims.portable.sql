@@ -16,6 +16,10 @@ RETURN CASE WHEN current_setting('@ledger@', true) <> '' THEN current_setting('@
 CREATE OR REPLACE FUNCTION @schema@._idem_save_ledger(ledger @schema@._idem_counts) RETURNS text
 LANGUAGE sql RETURN set_config('@ledger@', ledger::text, true);
 
+-- A batch or a stream may rightly claim nothing, so for idem_complete() its call counts as a claim.
+CREATE OR REPLACE FUNCTION @schema@._idem_note_batch() RETURNS text
+LANGUAGE sql RETURN set_config('@ledger@_batch', 'on', true);
+
 -- Counts and lists a claim.
 CREATE OR REPLACE FUNCTION @schema@._idem_list_claim(kind text, consumer text, id text)
 RETURNS void LANGUAGE plpgsql AS $$
