@@ -19,7 +19,7 @@ ALTER TABLE idem_manifest REPLICA IDENTITY FULL;
 COMMENT ON TABLE idem_manifest IS
 'the name, id and retention of each consumer, and the retention of the inbox; shows whether a load agrees with idem_consumer. Written by the extension';
 COMMENT ON COLUMN idem_manifest.kind IS
-'state, or removed for a consumer that is gone but has left rows; min_retention; misdating, for a system clock that was behind; other kinds are ignored';
+'state, or removed for a consumer that is gone but has left rows; min_retention; registered_only, if unknown consumers are refused; misdating, for a system clock that was behind; other kinds are ignored';
 COMMENT ON COLUMN idem_manifest.stamp IS
 'unused; older dumps have this column';
 COMMENT ON COLUMN idem_manifest.row_count IS

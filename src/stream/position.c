@@ -32,6 +32,8 @@ idem_position(PG_FUNCTION_ARGS)
 		idem_stream_read(&stream);
 		table_close(stream.table, AccessShareLock);
 	}
+	else
+		idem_consumer_check_unknown(call.consumer_name);
 
 	/* Seeking past a position skips messages just as a duplicate does. */
 	if (stream.row != NULL)
