@@ -217,7 +217,7 @@ DECLARE
 	obstacle record;
 BEGIN
 	PERFORM @private@._idem_require_own_code();
-	PERFORM @private@._idem_check_writable('idem_use_citus');
+	PERFORM @private@._idem_require_acl('idem_use_citus'), @private@._idem_check_writable('idem_use_citus');
 	IF NOT @private@._idem_has_citus() THEN
 		RAISE undefined_object USING MESSAGE = 'extension "citus" does not exist in this database',
 			HINT = 'Without Citus, the inbox needs no such call.';

@@ -38,7 +38,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_reset() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
 	PERFORM @private@._idem_require_own_code();
-	PERFORM @private@._idem_check_writable('idem_reset');
+	PERFORM @private@._idem_require_acl('idem_reset'), @private@._idem_check_writable('idem_reset');
 	PERFORM @private@._idem_reset_state();
 	-- TRUNCATE would wait for every idle transaction that has read the inbox.  Some
 	-- services refuse a DELETE or UPDATE without a WHERE clause.
@@ -52,7 +52,7 @@ DECLARE
 	seconds numeric;
 BEGIN
 	PERFORM @private@._idem_require_own_code();
-	PERFORM @private@._idem_check_writable('idem_age');
+	PERFORM @private@._idem_require_acl('idem_age'), @private@._idem_check_writable('idem_age');
 	IF age IS NULL THEN
 		RAISE null_value_not_allowed USING MESSAGE = 'age must not be null';
 	ELSIF age NOT BETWEEN '0' AND '1000 years' THEN
