@@ -22,7 +22,8 @@ SELECT role = current_user AS role, age < '1 min' AS age FROM idem_attention;
 SELECT idem_dead('m-1', 'billing', 'again');
 -- nor does it change what has been processed, or is in progress
 SELECT idem_claim('m-2', 'billing'), (idem_begin('m-3', 'billing', lease => '1 hour')).outcome;
-SELECT idem_dead('m-2', 'billing', 'late'), idem_dead('m-3', 'billing', 'late');
+SELECT idem_dead('m-2', 'billing', 'late');
+SELECT idem_dead('m-3', 'billing', 'late');
 SELECT message_id FROM attention;
 
 -- it is processed after all

@@ -8,8 +8,12 @@ CREATE EXTENSION idem_inbox;
 
 BEGIN;
 SELECT outcome FROM idem_claim_many(ARRAY['\x6d'], 'c');
+SAVEPOINT s;
 SELECT idem_release('m', 'c');
+ROLLBACK TO s;
 SELECT idem_release('\x6d', 'c');
+-- without an open claim, that mistake loses nothing
+SELECT idem_release('m', 'c');
 COMMIT;
 
 SELECT count(idem_begin(id, 'c', lease => '0')) FROM unnest('{first,named,positional,resolved}'::text[]) id;

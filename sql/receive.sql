@@ -46,7 +46,7 @@ SELECT idem_reset();
 SELECT idem_receive(id, 'c', 'body') FROM unnest('{released,failed,begun}'::text[]) id;
 BEGIN;
 SELECT idem_claim_retry('released', 'c'), idem_release('released', 'c');
-SELECT idem_claim_retry('failed', 'c'), idem_fail('failed', 'c', 'bug', NULL);
+SELECT idem_claim_retry('failed', 'c'), idem_release('failed', 'c'), idem_fail('failed', 'c', 'bug', NULL);
 COMMIT;
 -- nor does a two-phase attempt, which may yet be abandoned
 SELECT outcome FROM idem_begin('begun', 'c', lease => '1 hour');

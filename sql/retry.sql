@@ -126,10 +126,10 @@ SELECT idem_reset();
 
 -- in the transaction of the claim, whose messages are discarded
 BEGIN;
-SELECT idem_claim('m', 'c'), idem_send('q', 'x') IS NOT NULL, idem_fail('m', 'c', 'first', 'x');
+SELECT idem_claim('m', 'c'), idem_send('q', 'x') IS NOT NULL, idem_fail('m', 'c', 'first', 'x', retry => false);
 COMMIT;
 BEGIN;
-SELECT idem_claim_retry('m', 'c'), idem_fail('m', 'c', 'second', NULL);
+SELECT idem_claim_retry('m', 'c'), idem_release('m', 'c'), idem_fail('m', 'c', 'second', NULL);
 COMMIT;
 TABLE letters;
 SELECT count(*) FROM idem_outbox;

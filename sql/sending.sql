@@ -127,8 +127,8 @@ SELECT (idem_begin('given up', 'stock')).outcome, idem_abandon('given up', 'stoc
 SELECT idem_claim('given up', 'stock'), idem_release('given up', 'stock'), idem_import('given up', 'stock'), idem_send('a', '');
 SELECT (idem_begin('given up', 'stock')).outcome, idem_abandon('given up', 'stock');
 SELECT idem_claim('given up', 'stock'), idem_forget('given up', 'stock'), idem_send('a', '');
-SELECT idem_claim('given up', 'stock'), idem_fail('given up', 'stock', 'no body', NULL), idem_send('a', '');
-SELECT idem_claim('no attempt', 'stock'), idem_fail('no attempt', 'stock', 'no body', NULL), idem_send('a', '');
+SELECT idem_claim('given up', 'stock'), idem_fail('given up', 'stock', 'no body', NULL, retry => false), idem_send('a', '');
+SELECT idem_claim('no attempt', 'stock'), idem_fail('no attempt', 'stock', 'no body', NULL, retry => false), idem_send('a', '');
 
 -- a committed message is returned to a transaction that has updated it, or has stored others
 SELECT idem_claim('earlier', 'stock'), idem_send('earlier', '') AS earlier \gset

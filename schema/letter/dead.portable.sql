@@ -97,8 +97,7 @@ BEGIN
 				 m.last_at DESC
 		LIMIT 1);
 	IF NOT FOUND AND (@schema@._idem_find(c, id)).completed_at IS NULL THEN
-		RAISE WARNING 'message "%" of consumer "%" was not dead-lettered', id, consumer USING
-			DETAIL = 'It has an unfinished attempt.', HINT = 'Use idem_dead_attempt().';
+		PERFORM @schema@._idem_refuse_unfinished(id, consumer);
 	END IF;
 	RETURN false;
 END $$;

@@ -12,6 +12,22 @@
 #include "letter/letter.h"
 #include "attempt/attempt.h"
 
+/*
+ * For a caller that has stored nothing, and would acknowledge the message.
+ *
+ * Error: 55000 if the record is an unfinished attempt.
+ */
+void
+idem_refuse_unfinished(const IdemClaim *claim, const IdemRecord *record)
+{
+	if (record->isnull[IDEM_COMPLETED_AT])
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("message \"%s\" of consumer \"%s\" has an unfinished attempt",
+						idem_message_id_text(claim->key.message_id), claim->call.consumer_name),
+				 errhint("Use idem_abandon() or idem_dead_attempt().")));
+}
+
 /* The caller will acknowledge the message, so do not drop its payload silently. */
 static void
 keep_with_mismatch(IdemClaim *claim, const IdemFailure *failure)
@@ -19,15 +35,8 @@ keep_with_mismatch(IdemClaim *claim, const IdemFailure *failure)
 	IdemRecord	record;
 
 	if (!idem_quarantine_explain(&claim->key, idem_describe_failure(failure)) &&
-		idem_record_find(&claim->key, &record) &&
-		record.isnull[IDEM_COMPLETED_AT])
-		ereport(WARNING,
-				(errcode(ERRCODE_WARNING),
-				 errmsg("message \"%s\" of consumer \"%s\" was not dead-lettered",
-						idem_message_id_text(claim->key.message_id),
-						claim->call.consumer_name),
-				 errdetail("It has an unfinished attempt."),
-				 errhint("Use idem_dead_attempt().")));
+		idem_record_find(&claim->key, &record))
+		idem_refuse_unfinished(claim, &record);
 }
 
 /* Whether this transaction completed the message, and did not just renew its record. */
@@ -47,7 +56,7 @@ is_own(const IdemKey *key)
  * False: the message has a record already, which stays as it is.  If it also
  * has an open mismatch, the reason and payload are kept there.
  *
- * Error: 22004 without a reason.
+ * Errors: 22004 without a reason, 55000 for an unfinished attempt.
  */
 PG_FUNCTION_INFO_V1(idem_dead);
 Datum

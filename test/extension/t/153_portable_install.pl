@@ -123,6 +123,9 @@ is( $node->safe_psql('declared', "BEGIN; SET LOCAL idem.schema = inbox; $uninsta
 is( $node->safe_psql('declared', 'DROP EXTENSION idem_inbox;' . example('docs/start/production.md', 'install') .
 		"$down SELECT count(*) FROM pg_proc WHERE proname ~ '^_?idem_'") =~ s/\s//gr,
 	'0', 'and removes the extension too');
+like(($node->psql('declared', example('docs/start/production.md', 'install') . $script))[2],
+	qr/ERROR:  cannot install a second inbox into schema "public", because schema "inbox" has one/,
+	'a file that names no schema does not land in front of the extension');
 
 # The installer's hints about SET LOCAL.  Both times, the file was meant for the schema inbox.
 my $in_transaction = "BEGIN; SET LOCAL idem.schema = inbox; $script COMMIT;";
