@@ -161,7 +161,7 @@ SELECT idem_complete('t-3', 'billing');
 UPDATE ledger SET amount = 7;
 COMMIT;
 BEGIN;
-SELECT idem_complete('t-3', 'billing');
+SELECT idem_complete('t-3', 'billing', attempt => 2);
 UPDATE ledger SET amount = 8;
 COMMIT;
 TABLE ledger;

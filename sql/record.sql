@@ -55,7 +55,7 @@ COMMIT;
 SELECT * FROM records WHERE message_id = 'm-5';
 SELECT idem_complete('m-5', 'mail.confirm', '"sent"');
 
--- a record that was claimed in one transaction is complete
+-- a record that was claimed in one transaction is complete, and no other may complete it
 SELECT idem_claim('m-6', 'mail.confirm');
 SELECT idem_complete('m-6', 'mail.confirm', '"too late"');
 SELECT state, attempt, lease_until, result FROM idem_status('m-6', 'mail.confirm');

@@ -209,7 +209,7 @@ is($status, 'warning', 'version: the SQL objects are older than the library');
 is($node->safe_psql('older', qq{$update SELECT status FROM idem_health() WHERE "check" = 'version'}),
 	'ok', 'version: ok after the hint');
 is( $node->safe_psql('older', q{
-		BEGIN; UPDATE pg_extension SET extversion = '2.100' WHERE extname = 'idem_inbox';
+		BEGIN; UPDATE pg_extension SET extversion = '10.0' WHERE extname = 'idem_inbox';
 		SELECT status FROM idem_health() WHERE "check" = 'version'}),
 	'error', 'version: the library is older than the SQL objects');
 

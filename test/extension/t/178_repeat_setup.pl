@@ -46,7 +46,7 @@ sub is_set_up
 
 	like(($node->psql($database, q{BEGIN; SELECT inbox.idem_claim('m', 'misspelled')}, extra_params => [ '-U', 'app' ]))[2],
 		qr/consumer "misspelled" (is not registered|does not exist)/, "$name: the guards are on");
-	is(as('app', q{SELECT inbox.idem_claim('old', 'web'), inbox.idem_complete()}), 'duplicate|f', "$name: the application has its records");
+	is(as('app', q{SELECT inbox.idem_claim('old', 'web'), inbox.idem_finish()}), 'duplicate|0', "$name: the application has its records");
 	is(as('shop', q{SELECT string_agg(name || ':' || owner, ' ' ORDER BY name) FROM inbox.idem_consumer}),
 		'inventory:shop later:app mail:shop web:app', "$name: each consumer belongs to the role that registers it");
 	return;
