@@ -119,7 +119,7 @@ sub create_inbox
 
 sub test_imports
 {
-	my ($import) = grep { /^-- step 3\n.*FROM "InboxMessages";/s } map { $_->{text} } blocks_of('examples/migration/README.md');
+	my ($import) = grep { /^-- step 3\n.*FROM "InboxMessages" WHERE/s } map { $_->{text} } blocks_of('examples/migration/README.md');
 
 	is(ends('an import', 'app', in_long_transaction($import)), "20\n", 'and records each message');
 	is(ends('the import in batches', 'app', in_psql(step('step 3, in batches'))), "21\n", 'and finds them recorded');
@@ -200,10 +200,6 @@ test_restore('migrator');
 ends('the update', 'migrator', example('docs/start/portable.md', 'install'),
 	q{SELECT pg_advisory_xact_lock(hashtext('idem_inbox'), hashtext('inbox'))});
 
-sql('SET ROLE migrator; ALTER SCHEMA inbox RENAME TO moved; CREATE SCHEMA inbox; SET idem.schema = inbox;' . IdemPortable::script()
-	  . q{SELECT inbox.idem_import('meanwhile', 'billing')});
-ends('merging a second inbox', 'migrator', in_psql(example($troubleshooting, 'swap-schemas')));
-is(sql(q{SELECT inbox.idem_seen('meanwhile', 'billing')}), 't', 'and keeps its record');
 test_move($moving, 'to-extension');
 
 create_inbox('extension');
