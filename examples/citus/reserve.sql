@@ -16,8 +16,7 @@ SELECT :'outcome' = 'claimed' AS claimed \gset
 \if :claimed
 INSERT INTO reservation VALUES (:order_id, :'title', :copies);
 UPDATE stock_item SET reserved = reserved + :copies WHERE title = :'title';
-SELECT :inbox.idem_complete() AS completed FROM stock_item WHERE title = :'title' \gset
--- If the claim is lost, this finds no row, and psql stops without a commit.
-SELECT WHERE :'completed' \gset
+-- If the claim is lost, this raises P0002, and psql stops without a commit.
+SELECT :inbox.idem_complete(:'message_id', 'inventory.reserve-stock') AS completed FROM stock_item WHERE title = :'title' \gset
 \endif
 COMMIT;

@@ -91,9 +91,18 @@ sealed class IdemInboxStorage(string consumer, InboxLocation inbox) : IOutboxSto
         var delivery = context.Get<Delivery>();
         // First, because without a claim, sending would fail with an error that is retried.
         var prefix = inbox.Schema is null ? "" : new NpgsqlCommandBuilder().QuoteIdentifier(inbox.Schema) + ".";
-        await using var complete = new NpgsqlCommand($"SELECT {prefix}idem_complete()", delivery.Connection);
-        if (await complete.ExecuteScalarAsync() is not true)
+        await using var complete = new NpgsqlCommand($"SELECT {prefix}idem_complete($1, $2)", delivery.Connection)
+        {
+            Parameters = { new() { Value = message.MessageId }, new() { Value = consumer } },
+        };
+        try
+        {
+            await complete.ExecuteNonQueryAsync();
+        }
+        catch (PostgresException error) when (error.SqlState == PostgresErrorCodes.NoDataFound)
+        {
             throw new LostClaimException(message.MessageId);
+        }
         var outbox = new ClaimOutbox(delivery.Connection, delivery.Claim);
         foreach (var operation in message.TransportOperations)
             delivery.Stored.Add(await outbox.SendAsync(

@@ -41,9 +41,7 @@ BEGIN
 		UPDATE stock_item SET reserved = reserved + copies
 		WHERE stock_item.title = reserve_stock.title;
 		-- By id, because the caller's transaction can hold other open claims.
-		IF NOT inbox.idem_complete(message_id, 'inventory.reserve-stock') THEN
-			RAISE 'message "%" has lost its claim', message_id;
-		END IF;
+		PERFORM inbox.idem_complete(message_id, 'inventory.reserve-stock');
 	END IF;
 	RETURN outcome;
 END $$;

@@ -24,16 +24,11 @@ def test_an_incomplete_claim_takes_its_work_with_it(cluster: Cluster) -> None:
     assert cluster.payments() == {"m": 1}
 
 
-def test_an_ignored_duplicate_is_caught_only_on_the_coordinator(cluster: Cluster) -> None:
-    """The limit that docs/operations/scaling.md states: a remote write assigns no id here."""
-    cluster.coordinator.rows("CREATE TABLE note (n int); GRANT INSERT ON note TO app")
+def test_an_ignored_duplicate_is_caught_although_its_work_is_remote(cluster: Cluster) -> None:
     transact(cluster, CLAIM, PAY, COMPLETE)
-    with pytest.raises(psycopg.Error, match="is a duplicate"):
-        transact(cluster, CLAIM, PAY, "INSERT INTO note VALUES (1)", COMPLETE)
+    with pytest.raises(psycopg.errors.NoDataFound):
+        transact(cluster, CLAIM, PAY, COMPLETE)
     assert cluster.payments() == {"m": 1}
-
-    transact(cluster, CLAIM, PAY, COMPLETE)
-    assert cluster.payments() == {"m": 2}
 
 
 def test_the_guard_survives_immediate_constraints(cluster: Cluster) -> None:

@@ -27,7 +27,7 @@ def test_an_ordinary_role_claims_through_every_node(routed):
 
 
 def test_a_completion_must_be_routed_too(routed):
-    with pytest.raises(psycopg.Error, match="could not commit"):
+    with pytest.raises(psycopg.errors.NoDataFound):
         routed.coordinator.rows("""
             BEGIN;
             SELECT idem_claim('m', 'inventory.reserve-stock') FROM stock_item WHERE title = 'Dune';

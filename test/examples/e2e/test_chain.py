@@ -71,9 +71,10 @@ class Service:
         with database.transaction():
             outcome, = database.execute("SELECT idem_claim(%s, %s)",
                                         (message_id, self.name)).fetchone()
-            if outcome == "claimed" and order["event"] == "first":
-                self.work(database, order)
-            database.execute("SELECT idem_complete()")
+            if outcome == "claimed":
+                if order["event"] == "first":
+                    self.work(database, order)
+                database.execute("SELECT idem_complete()")
         self.reach("committed", order)
         unsent = database.execute("SELECT id, destination, body FROM idem_unsent_ready(%s, %s)",
                                   (message_id, self.name)).fetchall()

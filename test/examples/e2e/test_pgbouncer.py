@@ -29,7 +29,8 @@ def claim(session, message_id, **options):
     with session.transaction() if is_idle else nullcontext():
         outcome = session.value(f"SELECT idem_claim(%s, %s{arguments})", message_id, CONSUMER,
                                 *options.values())
-        session.execute("SELECT idem_complete()")
+        if outcome == "claimed":
+            session.execute("SELECT idem_complete()")
     return outcome
 
 

@@ -8,7 +8,7 @@ from guides import migration
 from managed import hand_over
 from manual import example
 from psycopg import OperationalError
-from psycopg.errors import ReadOnlySqlTransaction
+from psycopg.errors import NoDataFound, ReadOnlySqlTransaction
 from settings import EDITION, EXAMPLES
 
 CREDIT = "INSERT INTO entry VALUES ('credit')"
@@ -27,12 +27,13 @@ def deliver(session, begin, message, *mistakes):
         if session.value("SELECT inbox.idem_claim(%s::text, 'billing')", message) == "claimed":
             for statement in "INSERT INTO entry VALUES ('debit')", *mistakes, CREDIT:
                 session.execute(statement)
-            if not session.value("SELECT inbox.idem_complete()"):
-                return "lost"
+            session.execute("SELECT inbox.idem_complete()")
         session.execute("COMMIT")
         return "ok"
     except ReadOnlySqlTransaction:
         return "refused"
+    except NoDataFound:
+        return "lost"
     finally:
         session.rollback()
 

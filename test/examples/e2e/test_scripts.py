@@ -50,7 +50,7 @@ def test_psql_stops_before_the_commit(shard, script, monkeypatch):
 
 def test_the_shards_function_fails_without_its_claim(shard):
     shard.execute(LOSE_CLAIMS)
-    with pytest.raises(NoDataFound, match="claim has been rolled back"):
+    with pytest.raises(NoDataFound):
         shard.execute("SELECT reserve_stock('Dune', 'm', 1, 2)")
     assert reserved(shard) == 0
 
