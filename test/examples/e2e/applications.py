@@ -7,14 +7,13 @@ import subprocess
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from guides import FRAMEWORKS, go_environment
+from guides import go_environment
 from manual import example
 from programs import JAVA, PYTHON, dotnet
 from recipes import build_rust
 from settings import HERE, SANDBOX, TOP
 
 FORM_PLACEHOLDER = "-- the text of your form's SQL"
-DOWN = example(FRAMEWORKS, "down")
 
 
 @dataclass
@@ -22,9 +21,9 @@ class Application:
     """Its command lines. Those of the migration work before build() has run."""
 
     up: list
-    down: list
     call: list
     maintain: list
+    down: list | None = None
     test: list | None = None
     passed: str = ""  # matches the test's output only if the test has run
     tester: str | None = None  # a role, if not the application's
@@ -129,14 +128,14 @@ def java(shop):
     block = blocks_of("java")
     sources = {"Once.java": block("once"), "Inventory.java": block("call"),
                "InventoryTest.java": block("test")}
-    save(shop.directory, sources | {"up.sql": shop.sql, "down.sql": DOWN})
+    save(shop.directory, sources | {"up.sql": shop.sql})
     junit = ["junit-jupiter-api", "junit-platform-commons", "opentest4j", "apiguardian-api"]
     jars = [f"/usr/share/java/{name}.jar" for name in junit]
     path = ":".join(["classes", *jars, os.environ["CLASSPATH"]])
     shop.run(shop.owner, ["javac", "-J-XX:TieredStopAtLevel=1", "-cp", path, "-d", "classes",
                           *sources, *HERE.glob("pages/java/*.java")])
     program = [*JAVA, "-cp", path, "Shop"]
-    return Application(up=psql("up.sql"), down=psql("down.sql"), call=[*program, "call"],
+    return Application(up=psql("up.sql"), call=[*program, "call"],
                        maintain=[*program, "maintain"], test=[*program, "test"], passed="1 passed")
 
 
@@ -166,8 +165,7 @@ def rust(shop):
         manifest += f'{crate} = {{ version = "*", features = {features.split(",")} }}\n'
     save(shop.directory, {
         "Cargo.toml": manifest,
-        "migrations/1_inbox.up.sql": shop.sql,
-        "migrations/1_inbox.down.sql": DOWN,
+        "migrations/1_inbox.sql": shop.sql,
         "src/main.rs": (HERE / "pages/migrate.rs.in").read_text()})
     [migrate] = build_rust(shop.directory, "call", url)
     os.rename(migrate, shop.directory / "migrate")
@@ -182,7 +180,7 @@ def rust(shop):
             build_rust(shop.directory, program, url)
 
     return Application(
-        up=["./migrate", "up"], down=["./migrate", "down"], call=["./call"],
+        up=["./migrate"], call=["./call"],
         maintain=["./maintain"],
         test=["bash", "-c", '. "$0" && debian_cargo test --bin call --target-dir "$1"',
               TOP / "test/support/rust.sh", f"{os.environ['IDEM_CCACHE']}/cargo"],

@@ -15,23 +15,25 @@ from settings import EDITION, IN_SID, SANDBOX, TOP
 from tls_proxy import make_certificate
 from waiting import TIMEOUT, wait_until
 
-PAGES = ["python", "node", "csharp", "go", "java", "rust", "ruby", "plpgsql"]
-HEADINGS = ["The migration", "The function", "The call", "Removing old records", "A test", "Rules",
+PAGES = ["python", "node", "csharp", "go", "java", "rust", "ruby"]
+HEADINGS = ["Processing a message", "Rules", "The migration", "Removing old records", "A test",
             "Poolers and timeouts"]
-RULES = [r"\*\*(Query only|Do all of the work)", "Let errors propagate", "to count duplicates",
-         "byte for byte", "its own consumer", "A rollback cannot undo"]
+TRANSACTION_RULES = ["after the outermost commit", "after P0002", "Read the outcome", "Query only"]
+WORK_RULES = ["Let errors propagate", "byte for byte", "its own consumer",
+              "Neither write nor send after the commit", "A rollback cannot undo"]
 
 # Only Debian sid has pgx v5, sqlx and Rails 7, and its root has nothing from npm or NuGet.
 APPLICATIONS = ["go", "rust", "ruby"] if IN_SID else [
     "psycopg", "django", "node", "java", pytest.param("csharp", marks=needs_dotnet)]
 
 
-@pytest.mark.parametrize("page", PAGES)
+@pytest.mark.parametrize("page", [*PAGES, "plpgsql"])
 def test_a_page_has_the_common_headings_and_rules_in_order(page):
+    """On the page for PL/pgSQL, the handler is one statement, which cannot end its transaction."""
     text = (TOP / f"docs/sql/{page}.md").read_text()
-    assert re.findall(r"(?m)^## (.*)", text) == HEADINGS
+    assert page not in PAGES or re.findall(r"(?m)^## (.*)", text) == HEADINGS
     rules = text.partition("\n## Rules\n")[2]
-    positions = [re.search(rule, rules).start() for rule in RULES]
+    positions = list(map(rules.index, TRANSACTION_RULES * (page in PAGES) + WORK_RULES))
     assert positions == sorted(positions)
 
 
@@ -71,11 +73,11 @@ class Shop:
                 f"Host=localhost;Port={port};Username={role};Database={name};"
                 f"SSL Mode=VerifyFull;Root Certificate={self.certificate}"}
 
-    def run(self, role, command, must_succeed=True):
+    def run(self, role, command):
         """Returns its output."""
         done = subprocess.run(command, cwd=self.directory, env=self.environment(role), text=True,
                               stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=TIMEOUT)
-        assert (done.returncode == 0) == must_succeed, done.stdout[-4000:]
+        assert done.returncode == 0, done.stdout[-4000:]
         return done.stdout
 
     def admit_the_application(self):
@@ -131,14 +133,10 @@ def test_a_page_leads_from_the_migration_to_a_tested_consumer(name, shop):
 
     if shop.form == "extension":
         shop.execute("postgres", shop.sql)
-        shop.run(shop.owner, application.up)
-        refusal = shop.run(shop.owner, application.down, must_succeed=False)
-        assert "must be owner of schema" in refusal
-    else:
-        shop.run(shop.owner, application.up)
-        assert shop.has_inbox()
+    shop.run(shop.owner, application.up)
+    if application.down:
         shop.run(shop.owner, application.down)
-        assert not shop.has_inbox()
+        assert shop.has_inbox()
         shop.run(shop.owner, application.up)
     shop.admit_the_application()
     application.build()

@@ -66,8 +66,6 @@ test_django()
     export DJANGO_SETTINGS_MODULE=settings
     mv inbox.sql shop/migrations
     example django-migration >shop/migrations/0001_inbox.py
-    # The migration down must be empty if a superuser has created the schema.
-    [ "$1" != template ] || sed -i 's/"DROP SCHEMA.*"/migrations.RunSQL.noop/' shop/migrations/0001_inbox.py
     expect "the migration runs" ".*" "${manage[@]}" migrate
     expect "and can be reversed" ".*" "${manage[@]}" migrate shop zero
     expect "and repeated" ".*" "${manage[@]}" migrate
