@@ -70,7 +70,6 @@ test_django()
     expect "and can be reversed" ".*" "${manage[@]}" migrate shop zero
     expect "and repeated" ".*" "${manage[@]}" migrate
 
-    [ "$1" = portable ] || example django-guards >>settings.py
     [ "$1" != template ] || quoted Django TEMPLATE >>settings.py
     expect "the tests pass" ".*" "${manage[@]}" test --parallel=1
     expect "also in parallel" ".*" "${manage[@]}" test --parallel=2
