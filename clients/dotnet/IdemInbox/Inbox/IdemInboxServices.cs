@@ -34,8 +34,8 @@ public sealed class IdemInboxOptions
     public bool AllowUnsavedChanges { get; set; }
 
     /// <summary>
-    /// Lets Wolverine keep a saga where it cannot commit with the claim: in Marten, in another DbContext, in a message
-    /// store in another database, or in memory. A failure between the two commits can repeat a step or lose a new saga.
+    /// Lets MassTransit or Wolverine keep a saga where it cannot commit with the claim, such as in Marten, in another DbContext,
+    /// in another database or in memory. A failure between the two commits can repeat a step or lose a new saga.
     /// </summary>
     public bool AllowSeparateSagaStorage { get; set; }
 
