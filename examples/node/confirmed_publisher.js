@@ -153,7 +153,8 @@ class ConfirmedPublisher {
   publish = async (message) => {
     const exchange = message.properties.exchange ?? this.#exchange;
     try {
-      return await this.#link(exchange).publish(exchange, message);
+      await this.#link(exchange).publish(exchange, message);
+      return;
     } catch (error) {
       // If the exchange is missing, each message would fail alike.
       if (!(error instanceof Refusal) || error.code === NOT_FOUND) throw error;

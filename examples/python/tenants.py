@@ -77,7 +77,7 @@ class Tenants:
     """
 
     def __init__(self, databases: Callable[[], Mapping[str, str]],
-                 publish: Callable[[Outgoing], object]) -> None:
+                 publish: Callable[[Outgoing], None]) -> None:
         self._databases = databases
         self._publish = publish
 

@@ -136,7 +136,8 @@ internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerCo
         using var timeout = CancellationTokenSource.CreateLinkedTokenSource(http.RequestAborted);
         timeout.CancelAfter(http.RequestServices.GetRequiredService<IOptions<IdemInboxOptions>>().Value.PublishTimeout);
         Task Publish(NpgsqlConnection connection) => new ClaimOutbox(connection, claim).PublishAsync(
-            (message, _) => publisher(http.RequestServices)(message, timeout.Token).WaitAsync(timeout.Token), http.RequestAborted);
+            (message, _) => publisher(http.RequestServices).CallAsync(message, timeout.Token).WaitAsync(timeout.Token),
+            http.RequestAborted);
         try
         {
             await using var own = context == null ? await DataSource(http).OpenConnectionAsync(http.RequestAborted) : null;

@@ -54,7 +54,7 @@ internal static class InterceptedCommit
         await connection.OpenAsync(cancellation);
         try
         {
-            return await ((NpgsqlConnection)connection.DbConnection).ScalarAsync(ClaimTransaction.StatusQuery, [Sql.Text(xid)], cancellation);
+            return await CommitStatus.AskAsync((NpgsqlConnection)connection.DbConnection, xid, cancellation);
         }
         finally
         {

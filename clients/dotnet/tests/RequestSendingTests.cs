@@ -91,7 +91,7 @@ public abstract class RequestSendingTests(Edition edition) : RunnerBase(edition)
     }
 
     [Fact]
-    public async Task Calls_and_comparisons_of_release_1_4_mean_the_same()
+    public async Task A_default_argument_is_the_token_and_records_compare_by_value()
     {
         var result = await Runner((work, _) => work.Outbox.SendAsync("out", "a"u8.ToArray(), null, default))
             .TryOnceAsync(Order(1));

@@ -39,7 +39,6 @@ public abstract class RunnerActTests(Edition edition, Edition other) : RunnerBas
         {
             await ActAsync(Server, Name + " mail");
             await ActAsync(other, Name);
-            Assert.Equal(Outcome.Duplicate, await ActAsync(other, Name));
         }).HandleAsync(Order(1));
         Assert.Equal((2, ""), (acts, await States()));
         Assert.Empty(Logged);
@@ -55,7 +54,8 @@ public abstract class RunnerActTests(Edition edition, Edition other) : RunnerBas
                 outcomes.Add(await Server.Source.ActAsync(new($"{work.Message.Id}/{effect}", Name + " mail") { Schema = Edition.Schema },
                     async () => acts++, wasDone: null, cancellation: cancellation));
         }).HandleAsync(Order(1));
-        Assert.Equal([Outcome.Claimed, Outcome.Claimed, Outcome.Duplicate], outcomes);
+        Assert.Equal([Outcome.Claimed, Outcome.Claimed], outcomes);
+        Assert.Contains("another consumer", string.Join(' ', Logged));
         Assert.Equal(2, acts);
     }
 

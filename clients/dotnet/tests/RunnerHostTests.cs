@@ -199,9 +199,28 @@ public class RunnerHostTests(PortableEdition edition) : RunnerBase(edition)
 
         await using var first = await StartAsync<SendsEmail>();
         await using var replica = await StartAsync<SendsEmail>();
-        Assert.Empty(Lines("each other's retries"));
-        await using var rival = await StartAsync<DoesNothing>();
-        Assert.Single(Lines("each other's retries"));
+        var refusal = await Assert.ThrowsAsync<InvalidOperationException>(StartAsync<DoesNothing>);
+        Assert.Contains("its own consumer", refusal.Message);
+    }
+
+    [Fact]
+    public async Task An_effects_class_that_returns_a_response_has_its_message_parked()
+    {
+        await using var app = Build(services => services.AddIdemInboxRunner<SendsEmail>(Name)
+            .AddEffect<ReturnsResponse>("email", idempotencyWindow: TimeSpan.FromDays(1)));
+        await RunnerOf(app, Name).HandleAsync(Order(1));
+        Assert.Contains("return nothing", Assert.Single(Lines("sent a message that is parked")));
+    }
+
+    [Fact]
+    public async Task As_a_Guid_an_id_has_no_letter_case()
+    {
+        const string id = "5D0F2B8F-6C11-4CC2-9D5E-0192F0C17B1E";
+        var runner = Runner(async (work, _) => calls.Enqueue(work.Message.Id),
+            options => options.FindId = message => Guid.Parse(message.Id));
+        await runner.HandleAsync(new(id, []));
+        await runner.HandleAsync(new(id.ToLowerInvariant(), []));
+        Assert.Equal(id.ToLowerInvariant(), Assert.Single(calls));
     }
 
     static InboxRunner RunnerOf(WebApplication host, string name) =>
@@ -232,6 +251,12 @@ public class RunnerHostTests(PortableEdition edition) : RunnerBase(edition)
     sealed class DoesNothing : IInboxHandler
     {
         public Task HandleAsync(InboxWork work, CancellationToken cancellation) => Task.CompletedTask;
+    }
+
+    sealed class ReturnsResponse : IInboxEffect
+    {
+        public Task PerformAsync(UnsentMessage message, CancellationToken cancellation) =>
+            Task.FromResult(System.Net.HttpStatusCode.ServiceUnavailable);
     }
 
     sealed class SlowMailer(TaskCompletionSource begun, Task gate) : IInboxEffect

@@ -83,7 +83,7 @@ testPool('a send is published although the program discards prepared statements'
   const consumer = runner(async (tx, { id, send }) => {
     await send('out', id);
     if (id === 'c') await tx.query('DEALLOCATE ALL');
-  }, { publish: ({ body }) => published.push(String(body)) }, fromPool(newPool(database, { max: 2 })));
+  }, { publish: ({ body }) => void published.push(String(body)) }, fromPool(newPool(database, { max: 2 })));
   for (const id of 'abc') await consumer.handle({ id });
   assert.deepEqual([published, logged], [['a', 'b', 'c'], []]);
 });

@@ -238,7 +238,7 @@ testPool('a handler that hangs stops neither the sweeps nor the other retries', 
   let now = 0;
   t.mock.method(performance, 'now', () => now);
   const [published, tried] = [[], []];
-  const consumer = inbox({ publish: ({ body }) => published.push(String(body)) });
+  const consumer = inbox({ publish: ({ body }) => void published.push(String(body)) });
   await inbox().process({ id: 'a' }, (tx, message) => consumer.send(tx, message, 'out', 'x'));
   await execute(`SELECT idem_fail(id, $consumer, 'failed', 'x')
     FROM unnest('{hangs,next}'::text[]) id`);

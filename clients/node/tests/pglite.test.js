@@ -15,7 +15,7 @@ test('a handler can be tested without a server', async (t) => {
   await db.exec('CREATE TABLE reservation (copies int CHECK (copies > 0))');
   const published = [];
   const inbox = new Inbox(fromPGlite(db), 'c', {
-    pauseMs: 0, logger: { warn() {}, error() {} }, publish: ({ body }) => published.push(`${body}`),
+    pauseMs: 0, logger: { warn() {}, error() {} }, publish: ({ body }) => void published.push(`${body}`),
   });
   async function reserve(tx, message) {
     await tx.query('INSERT INTO reservation VALUES ($1)', [message.body]);
@@ -76,7 +76,7 @@ test('an inbox that is too old, missing or ambiguous is refused', async (t) => {
     start, () => inbox.process({ id: 'a' }, assert.fail), () => inbox.act({ id: 'a' }, assert.fail),
     () => inbox.runDue(assert.fail), () => inbox.sweep(), () => db.transaction((tx) => send(tx, 'c', 'out', '')),
   ]) {
-    await assert.rejects(call, /^UsageError: .*version 1\.9, .*1\.16 or later\. Run install\(\)/);
+    await assert.rejects(call, /^UsageError: .*version 1\.9, .*2\.0 or later\. Run install\(\)/);
   }
   await install(db);
   assert.equal((await inbox.process({ id: 'a' }, () => {})).outcome, 'claimed');
@@ -113,4 +113,20 @@ test('a relay performs the effect that a request has sent', async (t) => {
   const { idempotencyKey } = await mailed;
   await relay.stop();
   assert.deepEqual([idempotencyKey, (await db.query('TABLE idem_outbox')).rows], [id, []]);
+});
+
+test('two databases can have different handlers under one consumer', async (t) => {
+  const { Runner } = await import('idem-inbox');
+  const { createTestDatabase, fromPGlite } = await import('idem-inbox/pglite');
+  const [first, second] = [await createTestDatabase(), await createTestDatabase()];
+  const handlers = { pay() {}, refund() {} };
+  const [payments, elsewhere, rival] = [[first, 'pay'], [second, 'refund'], [first, 'refund']].map(
+    ([db, name]) => new Runner(fromPGlite(db), 'c', handlers[name].bind(handlers)));
+  t.after(async () => {
+    for (const runner of [payments, elsewhere, rival]) await runner.stop();
+    for (const db of [first, second]) await db.close();
+  });
+  await payments.start();
+  await elsewhere.start();
+  await assert.rejects(rival.start(), /its own consumer/);
 });

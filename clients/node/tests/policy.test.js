@@ -105,15 +105,20 @@ testDrivers('a side effect is dead only if known to have failed', async ({ inbox
   assert.deepEqual(await dead(), ['x']);
 });
 
-testPool('a side effect that returns a failure is not completed', async ({ inbox }) => {
-  const returned = [new Response('', { status: 503 }), { error: { message: 'no' } }, new Error(), { status: 200, error: null }];
-  const results = await Promise.all(returned.map((value, id) => inbox().act({ id }, () => value)));
-  assert.deepEqual(verdicts(results), ['retry', 'retry', 'retry', 'ack']);
+testPool('a side effect may return only a value that onDone takes', async ({ inbox }) => {
+  const options = [{}, { onDone: (_, { id }) => id }, { onDone: (_, __, value) => value }];
+  const results = await Promise.all(options.map((each, id) => inbox().act({ id }, async () => false, each)));
+  assert.deepEqual(verdicts(results), ['dead', 'dead', 'ack']);
+  assert.equal((await inbox().act({ id: 0 }, assert.fail)).outcome, 'duplicate');
+
+  // Without a dead letter, only the open attempt keeps a copy from repeating the effect.
+  assert.equal((await inbox({ storeDead: false }).act({ id: 'open' }, () => 0)).verdict, 'dead');
+  assert.equal((await inbox().act({ id: 'open' }, assert.fail)).outcome, 'in_progress');
 });
 
 testDrivers('onDone commits with the completion', async ({ adapter, inbox, execute }) => {
   const published = [];
-  const sender = inbox({ publish: ({ destination, body, headers }) => published.push([destination, body, headers]) });
+  const sender = inbox({ publish: ({ destination, body, headers }) => void published.push([destination, body, headers]) });
   const onDone = (tx) => adapter.query(tx, 'ROLLBACK', []);
   assert.equal((await sender.act({ id: 'a' }, nothing, { onDone })).verdict, 'retry');
   await execute(EXPIRE);

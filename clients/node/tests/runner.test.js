@@ -53,7 +53,7 @@ testDrivers('a handler sees the same message on every try', async ({ runner, exe
     (seen[id] ??= []).push([tryNumber, { body, headers: plain, event }]);
     await send('out', id);
     if (tryNumber === 1) throw new Error('not yet');
-  }, { fingerprint: 'json', publish: ({ body }) => published.push(String(body)) });
+  }, { fingerprint: 'json', publish: ({ body }) => void published.push(String(body)) });
   await Promise.all([
     { id: 7, body: '{}', headers: new Headers({ 'X-Event': 'push' }) },
     { id: Buffer.from('bytes'), body: new Uint8Array([255]), headers: { at: new Date(0) } },
@@ -142,8 +142,9 @@ for (const [name, makeAdapter] of Object.entries(ADAPTERS)) {
 
 testPool('a ROLLBACK is noticed if it is chained, or not awaited', async (world) => {
   const { runner, listed, effects } = world;
-  await runner((tx) => tx.query("ROLLBACK AND CHAIN; INSERT INTO effect VALUES ('a')"))
-    .handle({ id: 'a' });
+  const chaining = runner((tx) => tx.query("ROLLBACK AND CHAIN; INSERT INTO effect VALUES ('a')"));
+  await chaining.handle({ id: 'a' });
+  await chaining.stop();
   await runner((tx) => { tx.query('ROLLBACK'); }).handle({ id: 'b' });
   assert.deepEqual([await listed(), await effects()], [{ a: 'parked', b: 'parked' }, []]);
 });
@@ -186,10 +187,10 @@ testPool('a message that nothing can store is refused, unless all would be', asy
 testPool("a source's publisher serves unless there is one, and its errors are logged", async (world) => {
   const { runner, logged } = world;
   const published = [];
-  for (const [id, options] of [{}, { publish: () => published.push('own') }].entries()) {
+  for (const [id, options] of [{}, { publish: () => void published.push('own') }].entries()) {
     const consumer = runner((_, { send }) => send('out', 'x'), options);
     await consumer.start();
-    consumer.setDefaultPublisher(() => published.push('default'));
+    consumer.setDefaultPublisher(() => void published.push('default'));
     await consumer.handle({ id });
     await consumer.stop();
   }
@@ -206,6 +207,13 @@ testPool('a copy of the message keeps its signal', async ({ runner }) => {
   assert.equal(copy.signal.aborted, false);
 });
 
+testPool('with the findId of the manual, the letter case of a UUID does not matter', async ({ runner }) => {
+  const [uuid, seen] = ['5D0F2B8F-6C11-4CC2-9D5E-0192F0C17B1E', []];
+  const consumer = runner((_, { id }) => seen.push(id), { findId: ({ id }) => id?.toLowerCase() });
+  for (const id of [uuid, uuid.toLowerCase()]) await consumer.handle({ id });
+  assert.deepEqual(seen, [uuid.toLowerCase()]);
+});
+
 testPool('observe sees each try, and cannot lose a message', async (world) => {
   const { runner, execute, logged } = world;
   const seen = [];
@@ -219,6 +227,7 @@ testPool('observe sees each try, and cannot lose a message', async (world) => {
   await consumer.handle({ id: 'a' });
   await until(() => seen.length === 2);
   assert.deepEqual(seen, ['process a dead', 'retry a ack']);
+  await consumer.stop();
 
   await runner(() => seen.push('ran'), { observe: throwing(new Error('broken')) })
     .handle({ id: 'b' });

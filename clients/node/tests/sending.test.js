@@ -2,8 +2,8 @@
 'use strict';
 
 const assert = require('node:assert/strict');
-const { setImmediate: nextTurn, setTimeout: sleep } = require('node:timers/promises');
-const { InvalidMessage, UsageError } = require('idem-inbox');
+const { setTimeout: sleep } = require('node:timers/promises');
+const { InvalidMessage } = require('idem-inbox');
 const { testDrivers, testPool, verdicts } = require('./drivers');
 
 const UNSENT = `SELECT ARRAY(SELECT convert_from(body, 'UTF8') FROM idem_outbox JOIN idem_consumer USING (consumer_id)
@@ -63,21 +63,16 @@ testPool('a publish that hangs is a recorded failure', async ({ inbox, value }) 
   assert.equal(await value("SELECT count(*)::int FROM idem_outbox WHERE error ~ 'more than 20 ms'"), 1);
 });
 
-testPool('a boolean is no confirmation, unless it took I/O', async ({ inbox, value }) => {
-  const unconfirmed = { a: () => true, b: () => false, c: async () => { await null; return true; } };
-  for (const [id, publish] of Object.entries(unconfirmed)) {
-    await store(inbox, `${id}1`);
-    await assert.rejects(inbox({ publish }).process({ id }, assert.fail), UsageError);
-  }
-  assert.equal((await inbox({ publish: () => nextTurn(true) }).process({ id: 'a' }, assert.fail)).verdict, 'ack');
-  await store(inbox, 'd1');
-  await assert.rejects(inbox({ publish: () => true }).sweep(0), UsageError);
-  assert.deepEqual(await value(UNSENT), ['b1', 'c1', 'd1']);
+testPool("a socket's boolean is no confirmation, and a sweep parks its message", async ({ inbox, value }) => {
+  await store(inbox, 'a1');
+  await assert.rejects(inbox({ publish: () => true }).sweep(0), /return nothing/);
+  assert.equal(await inbox({ publish: assert.fail }).sweep(0), 0);
+  assert.deepEqual(await value(UNSENT), ['a1']);
 });
 
 testDrivers('a null body stays null, and binary headers stay binary', async ({ inbox }) => {
   const published = [];
-  const sender = inbox({ publish: ({ body, headers }) => published.push([body, headers]) });
+  const sender = inbox({ publish: ({ body, headers }) => void published.push([body, headers]) });
   const headers = { key: Buffer.from([0, 255]), all: [Buffer.alloc(0), 'é', 1.5, null], like: { $idem_bytes: '!' } };
   await sender.process({ id: 'a' }, async (tx, message) => {
     await sender.send(tx, message, 'out', null, headers);
@@ -113,7 +108,7 @@ testDrivers("a stream's messages leave in order", async ({ inbox, execute, logge
 
 testPool("a position publishes its stream's whole backlog first", async ({ inbox }) => {
   const published = [];
-  const sender = inbox({ publish: ({ body }) => published.push(Number(body)) });
+  const sender = inbox({ publish: ({ body }) => void published.push(Number(body)) });
   const send = (tx, message) => sender.send(tx, message, 'out', String(message.position));
   const positions = Array.from({ length: 250 }, (_, n) => ({ stream: 's', position: n, after: n ? n - 1 : null }));
   await inbox().processBatch(positions.slice(0, 248), send);

@@ -47,7 +47,7 @@ testDrivers('a handler may switch its search path, and still send', async (world
       return job(tx);
     }),
   };
-  const publish = ({ body }) => published.push(body);
+  const publish = ({ body }) => void published.push(body);
   const sender = inbox({ schema: undefined, publish }, onPath);
   async function handler(tx, message) {
     await work(world, 'SET LOCAL search_path = public')(tx);

@@ -31,7 +31,7 @@ testPool('every try continues the trace, which only the handler passes on', asyn
     const injected = {};
     propagation.inject(context.active(), injected);
     await send('out', '', injected);
-  }, { publish: ({ headers }) => published.push(headers) });
+  }, { publish: ({ headers }) => void published.push(headers) });
   await tracer.startActiveSpan('another trace', () =>
     traced.handle({ id: 'a', headers: { traceparent: Buffer.from(traceparent), tracestate: 'a=b' } }));
   await until(() => published.length === 2);

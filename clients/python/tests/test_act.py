@@ -1,32 +1,25 @@
-"""act() with an effect that returns its failure, and inside an Inbox's handler."""
-import http.client
-from types import SimpleNamespace
-from unittest.mock import Mock
-
+"""act() with an effect that returns a value, and inside an Inbox's handler."""
 import pytest
 
-from callbacks import answering
-from idem_inbox import InvalidMessage, Message, RetryLater
+from idem_inbox import Message
 from idem_inbox.psycopg import Inbox
 from servers import SCHEMA
 
 
-class Record(dict):
-    __getattr__ = dict.__getitem__
+@pytest.mark.parametrize("driver", ["psycopg-extension"], indirect=True)
+@pytest.mark.parametrize("on_done, verdict", [
+    (None, "dead"), (lambda tx, message: None, "dead"), (lambda tx, message, value: None, "ack")])
+def test_an_effect_may_return_only_a_value_that_on_done_takes(driver, world, on_done, verdict):
+    inbox = Inbox(driver.database, world.consumer, schema=SCHEMA, pause=0)
+    assert inbox.act(Message("a", ""), lambda _: False, on_done=on_done).verdict == verdict
+    assert inbox.act(Message("a", ""), pytest.fail).outcome == "duplicate"
 
 
 @pytest.mark.parametrize("driver", ["psycopg-extension"], indirect=True)
-@pytest.mark.parametrize("value, verdict", [
-    (SimpleNamespace(status=http.client.SERVICE_UNAVAILABLE), "retry"),
-    (SimpleNamespace(status_code=404), "retry"), (SimpleNamespace(error="declined"), "retry"),
-    (RetryLater(), "retry"), (InvalidMessage(), "dead"),
-    (SimpleNamespace(status_code=202), "ack"), (Mock(), "ack"),
-    pytest.param(Record(id=7), "ack", id="record"),
-    (({"error": "declined"},), "ack")])
-def test_a_returned_failure_counts_as_raised(call, world, value, verdict):
-    assert call("act", Message("a", ""), answering(value)).verdict == verdict
-    is_done = world.value("SELECT (idem_status('a', $consumer)).state = 'completed'")
-    assert verdict == "dead" or bool(is_done) == (verdict == "ack")
+def test_without_store_dead_a_returned_value_leaves_the_attempt_open(driver, world):
+    inbox = Inbox(driver.database, world.consumer, schema=SCHEMA, pause=0, store_dead=False)
+    assert inbox.act(Message("a", ""), lambda _: 0).verdict == "dead"
+    assert inbox.act(Message("a", ""), pytest.fail).outcome == "in_progress"
 
 
 @pytest.mark.parametrize("driver", ["psycopg-extension"], indirect=True)

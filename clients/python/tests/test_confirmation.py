@@ -36,7 +36,7 @@ def expect_parked(world):
     assert "has not confirmed the commit" in error
 
 
-def test_it_is_one_statement_and_leaves_the_connections_options(make_engine, world):
+def test_it_ends_its_transaction_and_leaves_the_connections_options(make_engine, world):
     def handler(session, _message):
         seen.append(session.execute(text(
             "SELECT pg_backend_pid(), current_setting('transaction_isolation')")).one())
@@ -46,7 +46,7 @@ def test_it_is_one_statement_and_leaves_the_connections_options(make_engine, wor
         assert inbox.process(Message(key), handler).outcome == "claimed"
     [(pid, isolation)] = set(seen)
     last = world.value(f"SELECT query FROM pg_stat_activity WHERE pid = {pid} AND state = 'idle'")
-    assert (isolation, "pg_xact_status" in last) == ("repeatable read", True)
+    assert (isolation, last) == ("repeatable read", "COMMIT")
 
 
 def test_an_engine_with_execution_options_works(make_engine, world):

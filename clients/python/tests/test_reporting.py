@@ -30,7 +30,7 @@ def test_values_get_through(call):
     assert [result.value for result in results] == ["aa", "bb", None]
     assert results[0] == Result("ack", "claimed")
     assert call("act", Message("c"), answering("payment-7"), on_done=on_done).value == "payment-7"
-    call("act", Message("d"), answering("payment-8"), on_done=with_default)
+    call("act", Message("d"), answering(None), on_done=with_default)
     assert seen == ["payment-7", "default"]
 
 

@@ -8,7 +8,6 @@ import threading
 import time
 from concurrent.futures import Future
 from multiprocessing.connection import wait
-from types import SimpleNamespace
 
 import psycopg
 import pytest
@@ -16,7 +15,7 @@ import pytest
 from callbacks import wait_until
 from conftest import World
 from drivers import Async, resolved
-from idem_inbox import Message, Position, Properties, UsageError
+from idem_inbox import InvalidMessage, Message, Position, Properties, UsageError
 from idem_inbox.psycopg import Inbox, Relay, send
 from manual import example
 from servers import EXTENSION, PORTABLE, SCHEMA
@@ -60,11 +59,12 @@ def test_refused_messages_block_no_others(connection, world):
 def test_a_sweep_publishes_in_its_callers_thread_and_stops_at_a_mistake(connection, world):
     def publish(_outgoing):
         threads.append(threading.current_thread())
-        return len(threads) == 1  # False is no confirmation
+        if len(threads) > 1:
+            raise UsageError("a mistake")
 
     threads = []
     store(connection, world, [(Message(n), [("out", "")]) for n in range(4)])
-    with pytest.raises(UsageError, match="confirmation"):
+    with pytest.raises(UsageError, match="a mistake"):
         sweep(connection, world, publish)
     assert (threads, len(unsent(world))) == ([threading.current_thread()] * 2, 3)
     assert sweep(connection, world, lambda _: None) >= 2  # the untried ones were given back
@@ -114,23 +114,13 @@ def test_a_header_that_would_be_mangled_is_refused(connection, world):
     assert result.verdict == "dead" and "JSON or bytes, not set" in str(result.error)
 
 
-def test_a_message_is_deleted_only_after_a_confirmation(connection, world):
-    def deliver(returned):
-        inbox = Inbox(connection, world.consumer, schema=SCHEMA, pause=0,
-                      publish=lambda _: returned)
-        return inbox.process(Message("a"), lambda tx, m: inbox.send(tx, m, "out", "")).verdict
-
-    failed, cancelled, confirmed = Future(), Future(), Future()
-    failed.set_exception(KeyError())
-    cancelled.cancel()
-    confirmed.set_result(None)
-    for unconfirmed in (False, Future(), SimpleNamespace(is_done=False)):
-        with pytest.raises(UsageError, match="confirmation"):
-            deliver(unconfirmed)
-    for failure in (failed, cancelled, SimpleNamespace(is_done=True, exception=KeyError())):
-        assert deliver(failure) == "retry"
-    assert len(unsent(world)) == 1
-    assert (deliver(confirmed), unsent(world)) == ("ack", [])
+def test_a_future_is_no_confirmation_and_a_sweep_parks_its_message(connection, world):
+    store(connection, world, [(Message("a"), [("out", "x")])])
+    with pytest.raises(InvalidMessage, match="return nothing"):
+        sweep(connection, world, lambda _: Future())
+    assert sweep(connection, world, pytest.fail) == 0
+    assert world.value("SELECT parked FROM idem_outbox JOIN idem_consumer USING (consumer_id)"
+                       " WHERE name = $consumer")
 
 
 def sweep_until_killed(world, edition, broker, seed):

@@ -24,6 +24,7 @@ export function emailEffect(url: string, token: string) {
         'authorization': `Bearer ${token}`, 'content-type': 'application/json', 'idempotency-key': idempotencyKey,
       },
       body: body.toString(),
+      redirect: 'manual', // fetch() would follow with a GET, whose success says nothing about the email
       signal: AbortSignal.timeout(TIMEOUT_MS),
     }).catch((error: unknown) => {
       throw hasNotConnected(error) ? new RetryLater('the email provider is unreachable') : error;

@@ -22,7 +22,7 @@ def pytest_configure(config):
 def cases_of(function):
     marks = [mark for mark in getattr(function, "pytestmark", []) if mark.name == "scenario"]
     reach = Reach(**marks[0].kwargs) if marks else Reach()
-    if not reach.holds_for(os.environ["RELEASE"]):
+    if not reach.holds_for(os.environ["RELEASE"], os.environ["INBOX_RELEASE"]):
         return []
     scope, wants_one = os.environ.get("SCOPE"), os.environ.get("EDITION") == "either"
     return [(runner, edition) for runner in RUNNERS

@@ -231,3 +231,14 @@ def test_refusals(world):
         "UPDATE pg_extension SET extversion = '1.15' WHERE extname = 'idem_inbox'")
     world.database.execute("CREATE OR REPLACE FUNCTION idem_version() RETURNS text RETURN '1.15.0'")
     world.require_failure({}, "needs 2.0 or later")
+
+
+def test_a_stored_message_of_another_topic_is_parked(world):
+    for topic in (world.name, "refunds"):
+        world.column("SELECT idem_receive(%s::text, %s, 'x', %s)", topic, world.name,
+                     json.dumps({"$idem_properties": {"topic": topic}}))
+    world.start()
+    world.await_attention("parked", 1)
+    world.await_effects(1)
+    world.await_log("give each handler its own consumer")
+    expect(world.effects(), [world.name])

@@ -1,3 +1,4 @@
+using System.Collections.Immutable;
 using Npgsql;
 
 namespace IdemInbox;
@@ -11,6 +12,9 @@ internal sealed class ActGuard : IDisposable
     private readonly IClaim held;
     private readonly string pool;
     private volatile bool hasEnded;
+
+    // The calls that have performed their side effect or found it done.
+    private ImmutableHashSet<(string Consumer, string Id)> done = [];
 
     // It lasts for the rest of the calling async method, and for what that starts.
     public ActGuard(IClaim held, NpgsqlConnection connection)
@@ -34,8 +38,13 @@ internal sealed class ActGuard : IDisposable
             throw new InvalidOperationException(
                 "ActAsync() cannot use the claim of the handler that calls it. Send a message " +
                 "to one of a runner's effects instead; see AddEffect() and the option Effects.");
-        return outcome is Outcome.Claimed or Outcome.Duplicate ? outcome : throw new InvalidOperationException(
-            $"ActAsync() has neither performed its side effect nor found it done ({outcome}).");
+        if (outcome is not (Outcome.Claimed or Outcome.Duplicate))
+            throw new InvalidOperationException($"ActAsync() has neither performed its side effect nor found it done ({outcome}).");
+        var isFirst = ImmutableInterlocked.Update(ref done, names => names.Add((claim.Consumer, $"{claim.MessageId}")));
+        // Only a duplicate counts, because the same names may belong to another inbox.
+        return isFirst || outcome == Outcome.Claimed ? outcome : throw new InvalidOperationException(
+            "This handler has already called ActAsync() with the same id and consumer, so the second side effect " +
+            "was not performed. Use another consumer's name for it.");
     }
 
     private bool IsOwnInbox(NpgsqlDataSource database, Claim claim) =>

@@ -13,9 +13,10 @@ public static partial class Inbox
     /// <param name="database">The database with the inbox.</param>
     /// <param name="claim">
     /// Identifies this one side effect, so each effect of a message needs its own id or consumer. A second call with the same
-    /// claim returns Duplicate and does nothing. Use the id and the consumer as the other system's idempotency key.
+    /// claim returns Duplicate and does nothing, or throws if the same try of a handler has made the first.
+    /// Use the id and the consumer as the other system's idempotency key.
     /// </param>
-    /// <param name="act">The side effect.</param>
+    /// <param name="act">The side effect. It must check the provider's answer, and return a task without a result.</param>
     /// <param name="wasDone">
     /// Asks the other system whether an interrupted attempt succeeded. Null leaves that to an operator, who
     /// finds the message in idem_attention.
@@ -23,6 +24,7 @@ public static partial class Inbox
     /// <param name="lease">How soon another process may take over after a crash. It is renewed meanwhile. Null uses the consumer's lease.</param>
     /// <param name="cancellation">Ignored once the side effect has happened.</param>
     /// <exception cref="InvalidOperationException">Inside a handler, the outcome is neither Claimed nor Duplicate.</exception>
+    /// <exception cref="InvalidMessageException">The task has a result, so the outcome is unknown and the claim is parked.</exception>
     public static async Task<Outcome> ActAsync(
         this NpgsqlDataSource database, Claim claim, Func<Task> act, Func<Task<bool>>? wasDone,
         TimeSpan? lease = null, CancellationToken cancellation = default)
@@ -58,7 +60,13 @@ public static partial class Inbox
         try
         {
             if (outcome == Outcome.Claimed || !await wasDone!())
-                await act();
+                await ReturnedValue.RequireNothingAsync(act());
+        }
+        catch (Exception error) when (ReturnedValue.IsCauseOf(error))
+        {
+            await CommitPhaseAsync(database, claim, $"SELECT {prefix}idem_dead_attempt($1, $2, $3, $4)",
+                [Sql.Value(attempt), Sql.Text(error.Describe())], CancellationToken.None);
+            throw;
         }
         finally
         {

@@ -89,7 +89,7 @@ public sealed class ClaimOutbox
     /// about 100 at a time.
     /// </summary>
     public async Task<IReadOnlyList<UnsentMessage>> GetUnsentAsync(CancellationToken cancellation = default) =>
-        [.. (await ReadReadyAsync(cancellation)).TakeWhile(message => !message.IsForEffect)];
+        [.. (await ReadReadyAsync(withEffects: false, cancellation)).TakeWhile(message => !message.IsForEffect)];
 
     /// <summary>Deletes messages that the broker has confirmed.</summary>
     public Task MarkSentAsync(IEnumerable<Guid> ids) =>
@@ -100,8 +100,9 @@ public sealed class ClaimOutbox
     public Task<bool> MarkFailedAsync(Guid id, Exception error) =>
         ClaimPublisher.TryMarkFailedAsync(new HeldConnection(connection), claim.Schema, id, error);
 
-    internal Task<List<UnsentMessage>> ReadReadyAsync(CancellationToken cancellation) =>
-        UnsentMessage.ReadAsync(connection, $"{Sql.Prefix(claim.Schema)}idem_unsent_ready($1, $2)",
+    internal Task<List<UnsentMessage>> ReadReadyAsync(bool withEffects, CancellationToken cancellation) =>
+        UnsentMessage.ReadAsync(connection, withEffects
+            ? UnsentMessage.ReadyWithEffects(Sql.Prefix(claim.Schema), "$1") : $"{Sql.Prefix(claim.Schema)}idem_unsent_ready($1, $2)",
             [Sql.Id(claim.MessageId), Sql.Text(claim.Consumer)], cancellation);
 
     private async Task<Guid> StoreAsync(

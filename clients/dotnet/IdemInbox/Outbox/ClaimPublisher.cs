@@ -43,7 +43,7 @@ internal sealed class ClaimPublisher(
         try
         {
             for (; published < messages.Count; published++)
-                await publish(messages[published], cancellation);
+                await publish.CallAsync(messages[published], cancellation);
             return null;
         }
         catch (Exception error) when (!cancellation.IsCancellationRequested)
@@ -69,6 +69,11 @@ internal static class Publishing
         CancellationToken cancellation) =>
         new ClaimPublisher(new UntimedTransactions(database), claim, publish).RunAsync(cancellation);
 
+    // The result of a packaged publisher is no answer of the broker's.
+    public static Task CallAsync(this UnsentMessagePublisher publish, UnsentMessage message, CancellationToken cancellation) =>
+        publish.Target is IBrokerPublisher
+            ? publish(message, cancellation) : ReturnedValue.RequireNothingAsync(publish(message, cancellation));
+
     // Gives up after the timeout, even on a publisher that ignores its token.
     public static UnsentMessagePublisher Within(
         this UnsentMessagePublisher publish, TimeSpan timeout) => async (message, cancellation) =>
@@ -77,7 +82,7 @@ internal static class Publishing
         limit.CancelAfter(timeout);
         try
         {
-            await publish(message, limit.Token).WaitAsync(limit.Token);
+            await publish.CallAsync(message, limit.Token).WaitAsync(limit.Token);
         }
         catch (OperationCanceledException) when (
             limit.IsCancellationRequested && !cancellation.IsCancellationRequested)

@@ -31,7 +31,7 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
 
     private readonly List<ConcurrencyLimit> limits = [];
     private readonly Dictionary<Lease, ConcurrencyLimit> held = [];
-    private readonly ConcurrentQueue<(Lease Lease, Ending How, SendFailure? Failure)> ended = [];
+    private readonly ConcurrentQueue<(Lease Lease, Ending How, FailedTry? Failure)> ended = [];
     private readonly SemaphoreSlim alarm = new(0);
 
     // One for all limits, because the application's functions may share what is not thread-safe.
@@ -172,6 +172,8 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
         }
         if (answer == null)
             return false;
+        foreach (var failed in round.Failed.Where(each => answer.Parked.Contains(each.Try.Message)))
+            destinations.LogParking(failed);
         foreach (var lease in round.Renewing)
             (lease.RenewedAt, lease.IsLost) = (askedAt, answer.Lost.Contains(lease.Stored.Id));
         if (round.MeasuresAge)
@@ -263,12 +265,13 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
             else
             {
                 destinations.NoteFailure(lease.Stored, error, began);
-                End(lease, Ending.Failed, SendFailure.Of(error, lease.Failures + 1, lease.LatestError));
+                var failure = SendFailure.Of(error, lease.Failures + 1, lease.LatestError);
+                End(lease, Ending.Failed, new(TryId.Of(lease), failure, lease.Stored.IncomingId, error));
             }
         }
     }
 
-    private void End(Lease lease, Ending how, SendFailure? failure = null)
+    private void End(Lease lease, Ending how, FailedTry? failure = null)
     {
         ended.Enqueue((lease, how, failure));
         Wake();
@@ -286,7 +289,7 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
             else if (how == Ending.GivenBack)
                 round.GivenBack.Add(TryId.Of(lease));
             else if (how == Ending.Failed)
-                round.Failed.Add((TryId.Of(lease), failure!));
+                round.Failed.Add(failure!);
         }
     }
 }

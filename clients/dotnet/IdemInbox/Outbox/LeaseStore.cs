@@ -15,6 +15,21 @@ internal sealed class LeaseStore(Service service)
         Sql.Value(tries.Select(each => each.Number).ToArray()),
     ];
 
+    // Adds a statement that yields each try's fate (scheduled, parked or stale) and id. A report returns false both for
+    // a stale try and for the schedule's last. The renewal tells them apart, and locks the message meanwhile.
+    public static void AddReports(NpgsqlBatch batch, string prefix, string sender, List<FailedTry> failed) => batch.Add($$"""
+        SELECT CASE WHEN {{prefix}}idem_unsent_renew($1, ARRAY[id], ARRAY[try], '0') = '{}' THEN 'stale'
+            WHEN {{prefix}}idem_unsent_report($1, id, try, reason, retry, after) AND retry THEN 'scheduled'
+            ELSE 'parked' END AS fate, id
+        FROM unnest($2, $3, $4, $5, $6) f (id, try, reason, retry, after) ORDER BY id
+        """,
+        [
+            .. Tries(sender, failed.Select(each => each.Try)),
+            Sql.Value(failed.Select(each => each.Failure.Reason).ToArray()),
+            Sql.Value(failed.Select(each => each.Failure.Retry).ToArray()),
+            Sql.Value(failed.Select(each => each.Failure.After).ToArray()),
+        ]);
+
     public Task<Answer> ExchangeAsync(Round round, CancellationToken cancellation) =>
         service.Transactions.CommitBatchAsync(
             batch => AddStatements(batch, round), (results, token) => ReadAsync(results, round, token), cancellation);
@@ -31,6 +46,11 @@ internal sealed class LeaseStore(Service service)
                 case "renewed":
                     while (await results.ReadAsync(cancellation))
                         answer.Lost.Remove(results.GetGuid(0));
+                    break;
+                case "fate":
+                    while (await results.ReadAsync(cancellation))
+                        if (results.GetString(0) == "parked")
+                            answer.Parked.Add(results.GetGuid(1));
                     break;
                 case "id":
                     var taken = new List<Lease>();
@@ -79,16 +99,7 @@ internal sealed class LeaseStore(Service service)
         if (round.GivenBack.Count > 0)
             batch.Add($"SELECT {prefix}idem_unsent_release($1, $2, $3)", Tries(sender, round.GivenBack));
         if (round.Failed.Count > 0)
-            batch.Add($"""
-                SELECT {prefix}idem_unsent_report($1, id, try, reason, retry, after)
-                FROM unnest($2, $3, $4, $5, $6) f (id, try, reason, retry, after) ORDER BY id
-                """,
-                [
-                    .. Tries(sender, round.Failed.Select(each => each.Try)),
-                    Sql.Value(round.Failed.Select(each => each.Failure.Reason).ToArray()),
-                    Sql.Value(round.Failed.Select(each => each.Failure.Retry).ToArray()),
-                    Sql.Value(round.Failed.Select(each => each.Failure.After).ToArray()),
-                ]);
+            AddReports(batch, prefix, sender, round.Failed);
         if (round.Renewing.Count > 0)
             batch.Add($"SELECT unnest({prefix}idem_unsent_renew($1, $2, $3, $4)) AS renewed",
                 [.. Tries(sender, round.Renewing.Select(TryId.Of)), Sql.Interval(Lease.Length)]);

@@ -7,7 +7,7 @@ internal sealed class Round
 
     public List<TryId> GivenBack { get; } = [];
 
-    public List<(TryId Try, SendFailure Failure)> Failed { get; } = [];
+    public List<FailedTry> Failed { get; } = [];
 
     public List<Lease> Renewing { get; set; } = [];
 
@@ -20,6 +20,8 @@ internal sealed class Round
     public bool IsEmpty => !HasOutcomes && Renewing.Count + Takes.Count == 0 && !MeasuresAge;
 }
 
+internal sealed record FailedTry(TryId Try, SendFailure Failure, string IncomingId, Exception Error);
+
 internal sealed record Take(ConcurrencyLimit Limit, int Count);
 
 // What a round has got from the database.
@@ -29,6 +31,8 @@ internal sealed class Answer
     public List<List<Lease>> Taken { get; } = [];
 
     public HashSet<Guid> Lost { get; } = [];
+
+    public HashSet<Guid> Parked { get; } = [];
 
     public double? OldestUnsentSeconds { get; set; }
 }

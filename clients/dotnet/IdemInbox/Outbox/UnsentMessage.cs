@@ -32,6 +32,10 @@ public sealed record UnsentMessage(Guid Id, string Destination, byte[] Body, str
 
     internal bool IsForEffect => mark != null;
 
+    // The call that lists a claim's messages, whose consumer is $2. Without the setting, it ends before the first effect.
+    internal static string ReadyWithEffects(string prefix, string id) =>
+        $"{prefix}idem_unsent_ready({id}, CASE set_config('idem.effects', 'on', true) WHEN 'on' THEN $2 END)";
+
     // From a row that begins with the Columns. The headers still contain the note.
     internal static UnsentMessage ReadStored(NpgsqlDataReader row) =>
         new(row.GetGuid(0), row.GetString(1), row[2] as byte[] ?? [], row[3] as string, row.GetString(4))
@@ -69,6 +73,7 @@ public sealed record UnsentMessage(Guid Id, string Destination, byte[] Body, str
 
 /// <summary>
 /// Publishes a stored message. Return only once the broker has confirmed it, and throw otherwise:
-/// <see cref="InvalidMessageException"/> if the broker will never accept it.
+/// <see cref="InvalidMessageException"/> if the broker will never accept it. A task with a result
+/// parks the message too, because nothing has checked that result.
 /// </summary>
 public delegate Task UnsentMessagePublisher(UnsentMessage message, CancellationToken cancellation);

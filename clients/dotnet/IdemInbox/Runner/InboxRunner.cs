@@ -83,6 +83,17 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable, IHasInbox
     public void SetDefaultPublisher(UnsentMessagePublisher publisher) =>
         service.SetDefaultPublisher(publisher);
 
+    /// <summary>
+    /// For a source, before the start: the names that it reads, or patterns that begin with ^. The runner
+    /// then parks a stored message whose <see cref="InboxProperties.Topic"/> is none of its sources'.
+    /// </summary>
+    public void AddSourceTopics(IEnumerable<string> topics)
+    {
+        ArgumentNullException.ThrowIfNull(topics);
+        foreach (var topic in topics)
+            service.Topics.Add(topic);
+    }
+
     /// <summary>For a source: logs why it waits for its broker, and counts the repeats.</summary>
     public void ReportSourceError(Exception error) => ReportSourceError(error, "");
 
@@ -117,7 +128,9 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable, IHasInbox
     /// Finds the inbox, waits until a claim would work, and starts the retry loop and the dispatcher.
     /// The first message does this too.
     /// </summary>
-    /// <exception cref="InvalidOperationException">There is no inbox, or it is too old.</exception>
+    /// <exception cref="InvalidOperationException">
+    /// There is no inbox, or it is too old, or a running runner has this consumer and another handler.
+    /// </exception>
     /// <exception cref="RunnerStoppingException">The runner was stopped meanwhile.</exception>
     public Task StartAsync(CancellationToken cancellation = default) =>
         startup.StartAsync(cancellation);

@@ -129,6 +129,8 @@ internal sealed class RetryLoop(
             return false;
         }
         var pending = messages.Of(letter);
+        if (service.Topics.RefusalOf(letter.Message) is { } refusal)
+            return !await storing.FailAsync(pending, refusal, waiting);
         var end = await tries.RunAsync(pending, waiting);
         if (pending is { Outcome: Outcome.Claimed, Error: null })
             Interlocked.Increment(ref processed);

@@ -125,11 +125,10 @@ internal sealed class Storing(Service service, PendingMessages messages)
         return true;
     }
 
-    public Task ParkAgainAsync(Letter letter, RunnerEvent why, Exception? error)
+    public async Task ParkAgainAsync(Letter letter, RunnerEvent why, Exception? error)
     {
-        service.Log.Report(why, error, letter.Message.Id);
-        return Letters.FailAgainAsync(
-            letter.Message.Id, letter.Reason, retry: false, null, lifetime.Aborting);
+        if (await Letters.FailAgainAsync(letter.Message.Id, letter.Reason, retry: false, null, lifetime.Aborting))
+            service.Log.Report(why, error, letter.Message.Id);
     }
 
     private async Task<bool> FailLetterAsync(PendingMessage pending, Exception error, bool retry)

@@ -67,7 +67,7 @@ internal sealed class Tries(Service service, Storing storing, HandlerOutbox outb
         if (pending.Outcome != Outcome.Claimed)
             return new(pending.Outcome!.Value, []);
         var sent = await service.Transactions.UseAsync(
-            (connection, token) => new ClaimOutbox(connection, pending).ReadReadyAsync(token), cancellation);
+            (connection, token) => new ClaimOutbox(connection, pending).ReadReadyAsync(withEffects: true, token), cancellation);
         // The database returns a message with an ordering key only to a take.
         foreach (var (place, message) in pending.Handler!.Sent!.Index())
             if (message.Properties.OrderingKey != null)

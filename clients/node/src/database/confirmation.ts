@@ -4,7 +4,7 @@
 // On a connection of node-postgres, the package sees the server's answer to COMMIT. With any other
 // adapter, it asks the server afterwards about the transaction's id.
 
-import { CommitNotConfirmed } from '../messages/errors.js';
+import { CommitNotConfirmed, sqlstate } from '../messages/errors.js';
 import type { Loan } from './loan.js';
 import type { Ending } from './pg_connection.js';
 import type { FirstStatement, TextRow } from './pg_first_query.js';
@@ -16,6 +16,12 @@ export const STATUS: FirstStatement = {
   columns: ['pid', 'xid', 'status'],
   isFrequent: false,
 };
+
+/** A server that has not seen the transaction says so with the code for invalid data. */
+function denyIfUnknown(error: unknown): false {
+  if (sqlstate(error) !== '22023') throw error;
+  return false;
+}
 
 export class Confirmation {
   /** A claim sets it, which saves a query. It is null if the transaction has written nothing. */
@@ -34,7 +40,7 @@ export class Confirmation {
   /** Call it once the adapter has reported the commit. askStatus() runs STATUS in a new transaction. */
   async confirm(askStatus: (xid: string) => Promise<TextRow>): Promise<void> {
     const isCommitted = this.ending ? this.ending.isRollback === false
-      : this.xid == null || (await askStatus(this.xid)).status === 'committed';
+      : this.xid == null || await askStatus(this.xid).then(({ status }) => status === 'committed', denyIfUnknown);
     if (!isCommitted) throw new CommitNotConfirmed();
   }
 }

@@ -12,7 +12,8 @@ export const INBOXES = `SELECT nspname::text AS schema, pg_function_is_visible(p
     (SELECT string_agg(DISTINCT f.proname || '()', ', ') FROM pg_proc f
      WHERE f.pronamespace = n.oid AND f.proname = ANY ($1::text[]::name[])
        AND NOT has_function_privilege(f.oid, 'EXECUTE')) AS forbidden,
-    concat_ws(' ', inet_server_addr(), current_setting('port'), current_database(), p.oid) AS database
+    concat_ws(' ', coalesce(inet_server_addr()::text, extract(epoch FROM pg_postmaster_start_time())::text),
+      current_setting('port'), current_database(), p.oid) AS database
   FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
     LEFT JOIN pg_extension e ON extname = 'idem_inbox' AND extnamespace = n.oid
   WHERE proname = 'idem_version' AND pronargs = 0 AND nspname !~ '^pg_temp_' ORDER BY 1`;
@@ -37,7 +38,7 @@ export interface Installation {
   version: string | null;
   /** The needed functions that the role may not call. */
   forbidden: string | null;
-  /** Tells databases apart, also those of different servers. */
+  /** Tells databases apart, also those of different servers. An embedded server has no address. */
   database: string;
 }
 

@@ -1,15 +1,13 @@
-import type { Published } from '../types.js';
+import type { Nothing, Published } from '../types.js';
 
 /** Work that cannot be rolled back. It runs after the commit, and is never repeated blindly. */
 export interface Effect {
   /**
-   * It has failed if it throws, or returns an error, a value whose numeric status, statusCode or
-   * status_code is 400 or more, or a value whose member error is set. Any other return means success.
-   *
-   * It may throw RetryLater or InvalidMessage only if it certainly did not happen. Any other error
-   * leaves the outcome unknown.
+   * It must check the provider's answer, and return nothing. It may throw RetryLater or InvalidMessage
+   * only if it certainly did not happen. Any other error leaves the outcome unknown. So does a returned
+   * value, which also parks the message.
    */
-  perform: (message: Published) => unknown;
+  perform: (message: Published) => Nothing;
   /**
    * How long the other system ignores a second call with the same idempotency key, which perform must pass.
    * Within that time, a call whose outcome is unknown is repeated.

@@ -2,18 +2,18 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { reasonOf } from '../messages/error_text.js';
 import { UsageError, classify, requireFunction } from '../messages/errors.js';
 import { encodeOutgoing } from '../messages/headers.js';
-import { sharesClaim } from '../messages/values.js';
+import { keyOf, sharesClaim } from '../messages/values.js';
 import { send } from '../outbox/send.js';
 import { callingHandlers, trackHandlers } from '../runner/running_handlers.js';
 import type {
-  ActOptions, Adapter, Body, Call, Handler, Headers, Letter, Message, Options, Position, Published,
-  Result,
+  ActOptions, Adapter, Body, Call, Handler, Headers, Letter, Message, Nothing, Options, Position,
+  Published, Result,
 } from '../types.js';
 import { retryDue, sweep } from './due_work.js';
 import { InboxDatabase } from './inbox_database.js';
 import { type Run, processRun } from './process.js';
 import { Due } from './run_due.js';
-import { act } from './side_effects.js';
+import { act, refuseRepetition } from './side_effects.js';
 import { reported } from './verdicts.js';
 
 /** Processes each message once for one consumer. Tx is the transaction that handlers get. */
@@ -75,18 +75,28 @@ export class Inbox<Tx> {
 
   /**
    * Performs a side effect outside the database, under a lease that a timer renews. The effect may
-   * throw RetryLater or InvalidMessage only if it certainly did not happen. It has also failed if it
-   * returns an error, a status of 400 or more, or a value whose member error is set.
+   * throw RetryLater or InvalidMessage only if it certainly did not happen. If it returns a value
+   * that onDone does not take, its outcome is unknown and the verdict is dead.
    *
-   * Inside a handler, it throws instead of returning any verdict but ack.
+   * Inside a handler, it throws instead of returning any verdict but ack. It also throws if the same
+   * try has already acted under this id and consumer.
    */
+  act<M extends Message>(
+    message: M, effect: (message: M) => Nothing, options?: ActOptions<Tx, M, undefined>): Promise<Result<undefined>>;
+  act<M extends Message, T = unknown>(
+    message: M, effect: (message: M) => T, options: ActOptions<Tx, M, Awaited<T>> & { onDone: object },
+  ): Promise<Result<Awaited<T>>>;
   async act<M extends Message, T = unknown>(
     message: M, effect: (message: M) => T, options: ActOptions<Tx, M, Awaited<T>> = {},
   ): Promise<Result<Awaited<T>>> {
     const handlers = callingHandlers();
     const [result] = await this.deliver(
       'act', [message], async () => [await act(this.db, message, effect, options, handlers)]) as [Result<Awaited<T>>];
-    if (handlers.length === 0 || result.verdict === 'ack') return result;
+    if (handlers.length === 0) return result;
+    if (result.verdict === 'ack') {
+      refuseRepetition(handlers, this.db.consumer, keyOf(message), result);
+      return result;
+    }
     // The handler's own message would be acknowledged, and nothing would deliver this one again.
     const why = result.error ? reasonOf(result.error) : String(result.outcome);
     throw new Error(`act() has neither performed its side effect nor found it done (${why})`, { cause: result.error });

@@ -7,7 +7,7 @@ import { reasonOf } from '../messages/error_text.js';
 import {
   InvalidMessage, RetryLater, UsageError, asError, classify, requireFunction, throwIfNoVerdict,
 } from '../messages/errors.js';
-import { throwIfFailure } from '../messages/returned_failure.js';
+import { ValueReturned, requireNothing } from '../messages/returned.js';
 import { bytesOf, contentOf, keyOf, withFingerprint, withValue } from '../messages/values.js';
 import { trackSending } from '../outbox/send.js';
 import type { RunningHandler } from '../runner/running_handlers.js';
@@ -40,6 +40,17 @@ async function begin<Tx>(
   return begun;
 }
 
+/** Notes a side effect that was performed or found done. Throws if the same try has skipped it as its own duplicate. */
+export function refuseRepetition(handlers: RunningHandler[], consumer: string, id: string, { outcome }: Result): void {
+  const names = `${consumer}\0${id}`;
+  // Only a duplicate counts, because the same names may belong to another inbox.
+  if (outcome === 'duplicate' && handlers.some(({ acts }) => acts?.has(names))) {
+    throw new UsageError('this handler has already called act() with the same id and consumer, ' +
+      "so the second side effect was not performed; use another consumer's name for it");
+  }
+  for (const handler of handlers) (handler.acts ??= new Set()).add(names);
+}
+
 export async function act<Tx, M extends Message, T>(
   db: InboxDatabase<Tx>, message: M, effect: (message: M) => T,
   { wasDone, onDone, leaseMs = 60_000 }: ActOptions<Tx, M, Awaited<T>>, handlers: RunningHandler[],
@@ -69,10 +80,11 @@ export async function act<Tx, M extends Message, T>(
     throw new Error('it is unknown whether the side effect has happened');
   }
 
-  /** Returns the error of a side effect that did not happen; throws if that is unknown. */
+  /** Returns an error that ends the attempt, and throws any other. */
   async function perform(): Promise<Error | undefined> {
     try {
-      value = throwIfFailure(await effect(message));
+      value = await effect(message);
+      if (!onDone || onDone.length < 3) requireNothing(value, ', or give onDone a third parameter for it');
       return undefined;
     } catch (error) {
       if (error instanceof InvalidMessage || error instanceof RetryLater) return error;
@@ -100,7 +112,7 @@ export async function act<Tx, M extends Message, T>(
     }
     if (db.options.storeDead !== false) {
       await db.call(db.sql.deadAttempt, key, reasonOf(error), bytesOf(message.body), attempt);
-    } else if (error instanceof InvalidMessage) { // otherwise a replay must reconcile first
+    } else if (error instanceof InvalidMessage && !(error instanceof ValueReturned)) { // otherwise a replay must reconcile first
       await db.call(db.sql.abandon, key, attempt);
     }
     return { verdict: 'dead', error };

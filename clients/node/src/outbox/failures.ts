@@ -14,6 +14,12 @@ interface Reporter {
   effects: ReadonlyMap<string, Definition>;
 }
 
+/** A row of the statement unsentReport. */
+export interface Reported {
+  id: string;
+  fate: 'scheduled' | 'parked' | 'stale';
+}
+
 export interface Failure {
   reason: string;
   retry: boolean;
@@ -29,7 +35,7 @@ function reasonToStore(error: Error, stored: string | null): string {
 
 /** The error that says whether to park or delay the message. */
 function verdictOf(error: Error): Error {
-  return error instanceof EffectThrew ? error.denial ?? error : error;
+  return error instanceof EffectThrew ? error.verdict ?? error : error;
 }
 
 export function failureOf(error: Error, tryNumber = 1, storedReason: string | null = null): Failure {
@@ -42,8 +48,8 @@ export function failureOf(error: Error, tryNumber = 1, storedReason: string | nu
 }
 
 export function logFailure({ log, effects }: Reporter, { key, destination }: Unsent, error: Error): void {
-  if (error instanceof EffectInProgress) return; // that attempt reports its own failure
+  // An attempt in progress reports its own failure, and an invalid message is logged once it is parked.
+  if (error instanceof EffectInProgress || isInvalid(verdictOf(error))) return;
   const hasWindow = effects.get(destination)?.effect.idempotencyWindowMs != null;
-  const left = hasWindow ? LogEvent.EffectLeft : LogEvent.OutgoingLeft;
-  log.write(isInvalid(verdictOf(error)) ? LogEvent.OutgoingParked : left, { id: key, error });
+  log.write(hasWindow ? LogEvent.EffectLeft : LogEvent.OutgoingLeft, { id: key, error });
 }

@@ -4,7 +4,7 @@
 import type { Database } from '../database/database.js';
 import { interval } from '../database/statements.js';
 import type { Hold } from '../effects/effect_record.js';
-import type { Failure } from './failures.js';
+import type { Failure, Reported } from './failures.js';
 import { LEASE_MS, NO_TRY, RENEW_EVERY_MS, handlersTry, idsAndTries } from './leases.js';
 import type { Unsent } from './outgoing.js';
 
@@ -73,13 +73,15 @@ export class HandlerBatch<Tx> {
     return true;
   }
 
-  async report(row: Unsent, failure: Failure): Promise<void> {
+  /** Returns whether it has parked the message. */
+  report(row: Unsent, failure: Failure): Promise<boolean> {
     const { db } = this;
-    await db.commit(async (tx) => {
+    return db.commit(async (tx) => {
       const failed = JSON.stringify([{ ...handlersTry(row), ...failure }]);
-      if (await db.value(tx, db.sql.unsentReport, db.consumer, failed)) return;
+      const { rows: [reported] } = await db.query<Reported>(tx, db.sql.unsentReport, db.consumer, failed);
+      if (reported?.fate !== 'stale') return reported?.fate === 'parked';
       // It has failed or was taken before, and so is on the schedule already.
-      await db.query(tx, db.sql.unsentFail, row.id, failure.reason, failure.retry);
+      return await db.value(tx, db.sql.unsentFail, row.id, failure.reason, failure.retry) === true && !failure.retry;
     });
   }
 

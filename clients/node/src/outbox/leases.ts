@@ -3,7 +3,8 @@
 import type { Database } from '../database/database.js';
 import { interval } from '../database/statements.js';
 import type { Service } from '../hosting/service.js';
-import type { Failure } from './failures.js';
+import { LogEvent } from '../messages/events.js';
+import type { Failure, Reported } from './failures.js';
 import type { Unsent } from './outgoing.js';
 
 export const LEASE_MS = 15_000;
@@ -38,7 +39,7 @@ export interface Take {
 export interface Outcomes {
   confirmed: string[];
   givenBack: Try[];
-  failed: (Try & Failure)[];
+  failed: { report: Try & Failure; key: string; error: Error }[];
 }
 
 export function noOutcomes(): Outcomes {
@@ -73,19 +74,22 @@ export class LeaseStore<Tx> {
 
   /** Records the outcomes, renews the leases that are to be kept, and returns the new ones. */
   async exchange(outcomes: Outcomes, held: Iterable<Lease>, takes: Take[]): Promise<Lease[]> {
-    const { shutdown, transactions } = this.service;
+    const { log, shutdown, transactions } = this.service;
     const now = performance.now();
     const aging = [...held].filter(
       ({ startBy }) => startBy !== LOST && startBy - START_WITHIN_MS < now - RENEW_EVERY_MS);
     const measuresAge = now > this.measuredAt + AGE_EVERY_MS && !shutdown.signal.aborted;
     if (!hasOutcomes(outcomes) && aging.length === 0 && takes.length === 0 && !measuresAge) return [];
 
-    const { kept, taken } = await transactions.readCommitted(async (tx) => {
+    const { parked, kept, taken } = await transactions.readCommitted(async (tx) => {
       await this.lockFirst(tx, outcomes, aging);
-      await this.record(tx, outcomes); // first, so that the take finds the messages behind these
+      const recorded = await this.record(tx, outcomes); // first, so that the take finds the messages behind these
       if (measuresAge) await this.measureAge(tx);
-      return { kept: await this.renew(tx, aging), taken: await this.take(tx, takes) };
+      return { parked: recorded, kept: await this.renew(tx, aging), taken: await this.take(tx, takes) };
     });
+    for (const { report, key, error } of outcomes.failed) {
+      if (parked.has(report.id)) log.write(LogEvent.OutgoingParked, { id: key, error });
+    }
     for (const lease of aging) lease.startBy = kept.has(lease.id) ? now + START_WITHIN_MS : LOST;
     for (const lease of taken) lease.startBy = now + START_WITHIN_MS;
     return taken;
@@ -96,17 +100,22 @@ export class LeaseStore<Tx> {
    * Several statements would break that order, and could deadlock with a decision.
    */
   private async lockFirst(tx: Tx, { confirmed, givenBack, failed }: Outcomes, aging: Lease[]): Promise<void> {
-    const groups = [confirmed, ...[givenBack, failed, aging].map((tries) => tries.map(({ id }) => id))];
+    const groups = [
+      confirmed, ...[givenBack, failed.map(({ report }) => report), aging].map((tries) => tries.map(({ id }) => id))];
     if (groups.filter((ids) => ids.length > 0).length > 1) {
       await this.renew(tx, groups.flat().map((id) => ({ id, try: NO_TRY })));
     }
   }
 
-  private async record(tx: Tx, { confirmed, givenBack, failed }: Outcomes): Promise<void> {
+  /** Returns the ids that it has parked. */
+  private async record(tx: Tx, { confirmed, givenBack, failed }: Outcomes): Promise<Set<string>> {
     const { db } = this;
     if (confirmed.length > 0) await db.query(tx, db.sql.sent, confirmed);
     if (givenBack.length > 0) await db.query(tx, db.sql.unsentRelease, db.consumer, ...idsAndTries(givenBack));
-    if (failed.length > 0) await db.query(tx, db.sql.unsentReport, db.consumer, JSON.stringify(failed));
+    if (failed.length === 0) return new Set();
+    const { rows } = await db.query<Reported>(
+      tx, db.sql.unsentReport, db.consumer, JSON.stringify(failed.map(({ report }) => report)));
+    return new Set(rows.filter(({ fate }) => fate === 'parked').map(({ id }) => id));
   }
 
   private async measureAge(tx: Tx): Promise<void> {

@@ -8,7 +8,7 @@ import { Service } from '../hosting/service.js';
 import { Startup, type Step } from '../hosting/startup.js';
 import type { RelayOptions, StartOptions, Status } from '../hosting/types.js';
 import { UsageError } from '../messages/errors.js';
-import type { Adapter, Logger, Published } from '../types.js';
+import type { Adapter, Logger, Nothing, Published } from '../types.js';
 import { Destinations } from './destinations.js';
 import { Dispatcher } from './dispatcher.js';
 import { PERMITS } from './throttle.js';
@@ -78,7 +78,7 @@ export class Relay<Tx = unknown> {
     return this.relayService.outboxMetrics();
   }
 
-  setDefaultPublisher(publish: (message: Published) => unknown): void {
+  setDefaultPublisher(publish: (message: Published) => Nothing): void {
     this.relayService.setDefaultPublisher(publish);
   }
 

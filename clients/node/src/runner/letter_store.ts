@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Database } from '../database/database.js';
 import { type Installation, checkInbox } from '../database/installation.js';
-import { storeAsSubstitute, storeIfNew } from '../database/parking.js';
+import { commitRecord, storeAsSubstitute, storeIfNew } from '../database/parking.js';
 import { awaitStandbyAtCommit } from '../database/standby.js';
 import { interval } from '../database/statements.js';
 import type { Transactions } from '../database/transactions.js';
@@ -122,7 +122,7 @@ export class LetterStore<Tx> {
     }
     // A handler that has committed by itself may have done only a part of its work.
     if (fate !== 'processed' || !(error instanceof TransactionEnded)) return fate;
-    await storeAsSubstitute(this.db, task.message.id, reason, task.bytes);
+    await storeAsSubstitute(this.db, task.message.id, reason, task.bytes, { substituteId });
     return 'parked';
   }
 
@@ -183,7 +183,7 @@ export class LetterStore<Tx> {
       if (isStored && error && !letter) await this.joinLine(tx, task);
       if (delayMs !== undefined) await db.query(tx, db.sql.postpone, ...key, interval(delayMs));
       return isStored;
-    });
+    }, error && !letter ? keyOf(message) : undefined);
     if (!isOpen) return 'processed';
     return mayRetry && !letter?.isLast ? 'scheduled' : 'parked';
   }
@@ -200,7 +200,7 @@ export class LetterStore<Tx> {
     }
     if (await storeIfNew(db, message, reason, task.key)) return 'parked';
     if (isValidName(textOfId(message.id))) {
-      await storeAsSubstitute(db, message.id, reason, bytes);
+      await storeAsSubstitute(db, message.id, reason, bytes, { substituteId });
       return 'parked';
     }
     const notes = { ...notesOf(task.headers), ownId: textOfId(task.ownId) ?? '' };
@@ -214,13 +214,16 @@ export class LetterStore<Tx> {
     if (key !== null) await db.query(tx, db.sql.setKey, keyOf(message), db.consumer, key);
   }
 
-  /** For work that may write nothing, and after which the message is acknowledged. */
-  private commitDurably<T>(work: (tx: Tx, fingerprint: Fingerprint) => Promise<T>): Promise<T> {
+  /** For work that may write nothing, and after which the message is acknowledged. It may create the record of newId. */
+  private commitDurably<T>(work: (tx: Tx, fingerprint: Fingerprint) => Promise<T>, newId?: string): Promise<T> {
     const { db } = this;
-    return withFingerprint(db.fingerprint, (fingerprint) => db.commit(async (tx) => {
-      const result = await work(tx, fingerprint);
-      if (this.awaitsStandby) await awaitStandbyAtCommit(db, tx);
-      return result;
-    }));
+    return withFingerprint(db.fingerprint, (fingerprint) => {
+      const durably = async (tx: Tx) => {
+        const result = await work(tx, fingerprint);
+        if (this.awaitsStandby) await awaitStandbyAtCommit(db, tx);
+        return result;
+      };
+      return newId === undefined ? db.commit(durably) : commitRecord(db, newId, durably);
+    });
   }
 }

@@ -3,7 +3,7 @@ import { readStandbyAccess } from '../database/standby.js';
 import type { OutboxMetrics } from '../destinations/types.js';
 import { Maintenance } from '../hosting/maintenance.js';
 import { isHosted, markAsNotPolling } from '../hosting/polling.js';
-import { checkForRivals } from '../hosting/rivals.js';
+import { occupyConsumer } from '../hosting/rivals.js';
 import { runDue } from '../hosting/run_due.js';
 import { Service } from '../hosting/service.js';
 import { Startup, type Step } from '../hosting/startup.js';
@@ -11,7 +11,7 @@ import type { StartOptions, Status } from '../hosting/types.js';
 import { DatabaseUnavailable, RunnerStopped, UsageError, requireFunction } from '../messages/errors.js';
 import { LogEvent } from '../messages/events.js';
 import { Lanes } from '../order/lanes.js';
-import type { Adapter, Handler, Logger, Message, Published } from '../types.js';
+import type { Adapter, Handler, Logger, Message, Nothing, Published } from '../types.js';
 import { parkingLane } from './finders.js';
 import { type Parts, type Scheduling, assemble, createScheduling } from './parts.js';
 import type { Consumed, Envelope, Incoming, RunnerOptions, TryResult } from './types.js';
@@ -92,7 +92,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
   }
 
   /** For a source that can publish. It has no effect if there is a publisher already. */
-  setDefaultPublisher(publish: (message: Published) => unknown): void {
+  setDefaultPublisher(publish: (message: Published) => Nothing): void {
     this.runnerService.setDefaultPublisher(publish);
   }
 
@@ -113,7 +113,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
 
   /**
    * Waits until a claim would work, and starts the retry loop and the dispatcher. Throws UsageError
-   * if the inbox is missing or too old.
+   * if the inbox is missing or too old, or if a running runner has this consumer and another handler.
    */
   // eslint-disable-next-line @typescript-eslint/unified-signatures -- so that then() accepts it
   start(options: StartOptions | undefined): Promise<void>;
@@ -219,10 +219,10 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
     const handler = this.handler as Handler<Tx, Consumed>;
     const started = assemble(service, installation, handler, { scheduling: this.runnerScheduling, awaitsStandby });
     await step(() => started.letters.check());
+    occupyConsumer(service, installation, this.handler);
     service.runLoop(() => started.retryLoop.run());
     service.runLoop(() => started.outbox.dispatcher.run());
     this.runnerMaintenance.startIfPolling();
-    checkForRivals(service, installation, this.handler);
     return started;
   }
 }

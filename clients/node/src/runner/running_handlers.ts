@@ -9,6 +9,8 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 export interface RunningHandler {
   consumer: string;
   id: string;
+  /** The consumer and id of each act() that has performed its side effect or found it done. */
+  acts?: Set<string>;
 }
 
 let context: AsyncLocalStorage<RunningHandler> | undefined;

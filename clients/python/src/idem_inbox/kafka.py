@@ -33,7 +33,8 @@ def consume(settings: Mapping[str, Any], topics: str | Iterable[str], handler: H
 
     For a function, this creates a runner on psycopg, with the options and:
     database: a connection string or a pool; by default, libpq's environment variables apply.
-    consumer: its name in the inbox; by default the group's.
+    consumer: its name in the inbox; by default the group's. Each handler needs its own, so a
+        stored message from any other topic is parked.
 
     A message's headers have the last value of each of the record's headers: text if it is UTF-8
     without NUL, and otherwise bytes or None. properties.repeated_headers has all values of those
@@ -66,6 +67,7 @@ async def consume_async(settings: Mapping[str, Any], topics: str | Iterable[str]
     """As consume(), for a program with an event loop. Cancel it to stop gracefully."""
     consuming, names = consumer_settings(settings), topic_list(topics)
     [runner] = runners_for({consuming["group.id"]: handler}, options).values()
+    AnyRunner.add_source_topics(runner, names)
     async with Publisher(settings, runner) as publisher:
         await GroupMember(consuming, names, runner, publisher.note_error, refuse_old_records).run()
 

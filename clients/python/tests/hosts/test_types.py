@@ -52,6 +52,28 @@ async def main() -> None:
     await kafka.consume_async({}, "", on_record, slot=1)  # error
     await kafka.relay_async({}, "", grase=1)  # error
 """
+VALUES = """
+from typing import Any
+from idem_inbox import Effect, Message, Outgoing
+from idem_inbox.psycopg import AsyncInbox, Inbox, Relay
+def checks(message: Message | Outgoing) -> None: ...
+def returns(message: Message | Outgoing) -> bool: return False
+async def checks_later(message: Message | Outgoing) -> None: ...
+async def returns_later(message: Message | Outgoing) -> bool: return False
+def ignores(tx: Any, message: Message) -> None: ...
+def takes(tx: Any, message: Message, value: bool) -> None: ...
+async def main(inbox: Inbox, async_inbox: AsyncInbox, message: Message) -> None:
+    Relay("", "", publish=checks, effects={"a": checks, "b": Effect(checks_later)})
+    Relay("", "", publish=returns)  # error
+    Relay("", "", effects={"a": returns})  # error
+    Effect(returns_later)  # error
+    inbox.act(message, checks, on_done=ignores)
+    inbox.act(message, returns, on_done=takes)
+    inbox.act(message, returns, on_done=ignores)  # error
+    inbox.act(message, returns)  # error
+    await async_inbox.act(message, checks_later)
+    await async_inbox.act(message, returns_later)  # error
+"""
 SESSIONS = """
 from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker
 from sqlalchemy.orm import Session, sessionmaker
@@ -107,6 +129,7 @@ def checked(tmp_path_factory, require):
             each.replace("def _(", f"def handler_{n}(") for n, each in enumerate(handlers)),
         "mistakes": MISTAKES,
         "sessions": SESSIONS,
+        "values": VALUES,
         "site_on_fastapi": example("examples/python/README.md", "fastapi").replace(
             "from shop.mail import send_mail", "async def send_mail(mail: object) -> None: ...")}
     folder = tmp_path_factory.mktemp("types")
@@ -128,7 +151,7 @@ def test_the_manuals_handlers_pass(checked):
     assert (errors["handlers"], errors["site_on_fastapi"]) == ({}, {}), programs["handlers"]
 
 
-@pytest.mark.parametrize("name", ["mistakes", "sessions"])
+@pytest.mark.parametrize("name", ["mistakes", "sessions", "values"])
 def test_only_mistakes_are_errors(checked, name):
     programs, errors = checked
     lines = enumerate(programs[name].split("\n"), 1)

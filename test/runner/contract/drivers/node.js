@@ -166,6 +166,8 @@ function effectOf({ was_done: canAsk, lease, concurrency, per_second: perSecond,
   };
 }
 
+const newHandler = () => (tx, message) => obey('try', tx, message);
+
 function create({ consumer, publishes, pool, options, relay, effects = {}, ...request }) {
   connections = new Pool({ max: pool.size ?? POOL_SIZE, query_timeout: milliseconds(pool.query_timeout) });
   library = LIBRARIES[pool.own_adapter ? 'own' : process.argv[2]](connections);
@@ -190,7 +192,7 @@ function create({ consumer, publishes, pool, options, relay, effects = {}, ...re
     },
   };
   runner = relay ? new Relay(library.adapter, consumer, settings)
-    : new Runner(library.adapter, consumer, (tx, message) => obey('try', tx, message), settings);
+    : new Runner(library.adapter, consumer, newHandler(), settings);
 }
 
 function report({ what, source }) {
@@ -221,6 +223,14 @@ async function processInOwnLoop(request) {
   return verdict;
 }
 
+async function act({ consumer, id, fails, returns }) {
+  const { outcome } = await ownLoop(consumer).act({ id }, async () => {
+    if (fails) throw new Error('planned');
+    return returns;
+  });
+  return outcome;
+}
+
 function execute(tx, { statement, timeout }) {
   const running = library.execute(tx, statement);
   if (!timeout) return running;
@@ -234,7 +244,7 @@ async function leaveTransaction({ statement }) {
 }
 
 async function perform(request, tx, message) {
-  const { call, consumer, id, wait, fails } = request;
+  const { call, wait } = request;
   switch (request.do) {
     case 'create': return create(request);
     case 'start': return runner.start({ wait });
@@ -245,13 +255,14 @@ async function perform(request, tx, message) {
     case 'outbox_metrics': return renamed(runner.outboxMetrics(), snakeCase);
     case 'slots': return runner.slots;
     case 'report': return report(request);
-    case 'start_rival': return new Runner(library.adapter, runner.consumer, () => {}, settings).start();
+    case 'start_rival':
+      return new Runner(library.adapter, runner.consumer, request.same_code ? newHandler() : () => {}, settings).start();
     case 'start_relay': return new Relay(library.adapter, request.sender, settings).start();
     case 'transaction': return library.transact((own) => obey('transaction', own, null, { call }));
     case 'sql': return void await execute(tx, request);
     case 'branch': return void obey('branch', tx, message, {});
     case 'send': return send(request, tx, message);
-    case 'act': return void await ownLoop(consumer).act({ id }, () => { if (fails) throw new Error('planned'); });
+    case 'act': return act(request);
     case 'process': return processInOwnLoop(request);
     case 'sweep': return ownLoop(runner.consumer, { publish: callback('publish') }).sweep(0);
     case 'spoil_commit': return void (tx.hooks.isSpoiled = true);

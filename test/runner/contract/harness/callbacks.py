@@ -105,7 +105,7 @@ class Callback:
         return self._step("send", body=encode(body), headers=headers or {}, **fields)
 
     def act(self, consumer, message_id, **fields):
-        self._step("act", consumer=consumer, id=message_id, **fields)
+        return self._step("act", consumer=consumer, id=message_id, **fields)
 
     def branch(self, script):
         """Runs a function of a Callback in a new task or thread, on the same transaction."""

@@ -6,6 +6,11 @@ from dataclasses import dataclass
 PLAIN_RUNNERS = ("python", "asyncio", "node", "dotnet")
 
 
+def _is_at_least(version: str, oldest: str | None) -> bool:
+    return not (version and oldest) or (
+        [*map(int, version.split("."))] >= [*map(int, oldest.split("."))])
+
+
 @dataclass(frozen=True)
 class Reach:
     """The fields are the options of the marker scenario."""
@@ -17,12 +22,11 @@ class Reach:
     edition: str | None = None  # It needs this edition.
     only: Sequence[str] = ()  # It needs one of these runners or adapters.
     since: str | None = None  # The packages of earlier releases do not pass it.
+    inbox_since: str | None = None  # It needs an inbox of this version or a later one.
 
-    def holds_for(self, release):
-        """release is the version of the packages, or empty for the work tree."""
-        if not (release and self.since):
-            return True
-        return [*map(int, release.split("."))] >= [*map(int, self.since.split("."))]
+    def holds_for(self, release, inbox_release):
+        """These are the versions of the packages and of the inbox, or empty for the work tree."""
+        return _is_at_least(release, self.since) and _is_at_least(inbox_release, self.inbox_since)
 
     def editions_for(self, runner, available, scope, wants_one):
         if (self.only and runner not in self.only) or (scope == "quick" and not self.quick):

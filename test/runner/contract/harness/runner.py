@@ -71,7 +71,7 @@ class Runner:
 
         mailers become the effects of their names, and a single mailer the effect "email".
         """
-        fields = {name: options.pop(name) for name in ("find_id", "find_key", "relay")
+        fields = {name: options.pop(name) for name in ("find_id", "find_key", "relay", "returns")
                   if name in options}
         if mailers := {"email": mailer} if mailer else mailers:
             self._scripts |= {"perform": lambda each: mailers[each.destination].perform(each),

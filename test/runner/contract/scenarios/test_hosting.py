@@ -32,8 +32,6 @@ def test_the_status_follows_the_database_and_each_source(world):
     eventually(runner.status, "ready")
     wait_until(lambda: len(runner.logged("recovered")) > 1)
 
-    runner.call("start_rival").wait()
-    expect(levels(runner, "each other's retries"), ["error"])
     runner.stop().wait()
     expect(runner.status(), "stopped")
 

@@ -72,3 +72,31 @@ def test_act_in_a_handler_is_refused_only_for_the_handlers_own_id(world: World) 
         runner.handle(name).wait()
     require([names_option(error, "effects") for error in errors] == [True, True], f"{errors}")
     expect((world.effects(), runner.warnings()), (["finds it done", "performs"], []))
+
+
+@scenario(only=RUNNERS, quick=True, any_edition=True, since="3.0")
+def test_a_second_act_under_the_same_names_fails_every_try(world: World) -> None:
+    def handler(attempt: Callback) -> None:
+        attempt.act("orders", "email")
+        attempt.act("orders" if attempt.try_number < 3 else "texts", "email")
+
+    put_inbox_on_path(world)
+    world.sql("SELECT idem_register('texts', owner => 'app')")
+    runner = world.start(handler, time_limit=600)
+    runner.handle("a").wait()
+    require("another consumer" in world.letters("error")["a"], "the error names no remedy")
+
+    # In the second try, both calls are duplicates. The third follows the error's advice.
+    world.retry_at_once()
+    world.operate("SELECT idem_replay('orders')")
+    eventually(world.effects, ["a"])
+    expect(runner.tried(), ["a"] * 3)
+    expect(world.column("SELECT consumer FROM idem_inbox WHERE message_id::text = 'email'"),
+           ["orders", "texts"])
+
+
+@scenario(only=RUNNERS, any_edition=True)
+def test_a_repeated_act_outside_a_handler_is_a_duplicate(world: World) -> None:
+    loop = world.create(schema="In box")
+    expect([loop.call("act", consumer="orders", id="email").wait() for _ in range(3)],
+           ["claimed", "duplicate", "duplicate"])

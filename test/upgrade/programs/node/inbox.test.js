@@ -10,7 +10,7 @@ const CLAIMED = { verdict: 'ack', outcome: 'claimed' };
 program('an inbox gives its publisher what the handler has sent', async ({ adapter, name }) => {
   const published = [];
   const inbox = new Inbox(adapter, name, {
-    publish: ({ id, destination, body, headers }) => published.push({ id, destination, body, headers }),
+    publish: ({ id, destination, body, headers }) => { published.push({ id, destination, body, headers }); },
   });
   const headers = { key: 'k', properties: { type: 't' }, note: '$idem_send', raw: Buffer.of(255) };
   const { value: id } = await inbox.process({ id: 'a' },

@@ -26,7 +26,7 @@ for (const slots of [1, 3]) {
     const note = (step) => calls.getStore().push(step);
     const consumer = runner((_, { id, send }) => { note(id); return send('out', ''); }, {
       slots,
-      publish: () => note('publish'),
+      publish: () => { note('publish'); },
       async observe(_, run) { note('before'); await run(); note('after'); },
     });
     await Promise.all([...'abcde'].map((id) => calls.run([], async () => {
@@ -97,7 +97,7 @@ program('two runners may share a consumer, each with its own closure', async ({ 
 program("without a publisher, what was sent waits for another's sweep", async ({ runner, inbox, logged }) => {
   await runner((_, { send }) => send('out', 'x', { n: 1 })).handle({ id: 'a' });
   const published = [];
-  await inbox({ publish: ({ headers }) => published.push(headers) }).sweep(0);
+  await inbox({ publish: ({ headers }) => { published.push(headers); } }).sweep(0);
   assert.deepEqual([published, logged], [[{ n: 1 }], []]);
 });
 

@@ -26,7 +26,7 @@ captured[2](1, delivery);
 captured[3]?.publish?.(outgoing);
 
 // One kind of options serves as another.
-const inboxOptions: Options = { logger, publish: (message: Outgoing) => message };
+const inboxOptions: Options = { logger, publish: (message: Outgoing) => { void message; } };
 const runnerOptions: RunnerOptions = inboxOptions;
 const consumeOptions: ConsumeOptions<number> = { ...runnerOptions, database: adapter };
 interface Settings extends RunnerOptions { url: string }

@@ -27,35 +27,38 @@ class Parking:
         self._consumer = consumer
         self._statement = statement
 
-    async def park(self, message: Message, reason: str, is_mismatch: bool,
+    async def park(self, message: Message, reason: str, substitute_id: str, is_mismatch: bool,
                    order_key: str | None = None) -> None:
         check_payload(body := bytes_of(message.body))
         if is_mismatch:
             await self._statement(self._consumer.sql.dead, key_of(message), self._consumer.name,
                                   reason, body)
         elif not await self._park_if_new(message, reason, body, order_key):
-            await self.park_as_substitute(message.id, reason, body)
+            await self.park_as_substitute(message.id, reason, body, substitute_id)
 
-    async def park_as_substitute(self, own_id: object, reason: str, body: bytes | None) -> None:
+    async def park_as_substitute(self, own_id: object, reason: str, body: bytes | None,
+                                 substitute_id: str) -> None:
+        """Repeating it with the same substitute stores nothing more."""
         check_payload(body)
-        await self._statement(self._consumer.sql.dead, new_substitute_id(), self._consumer.name,
-                              _naming(own_id, reason), body)
+        key = (substitute_id, self._consumer.name)
+        await self._statement(self._consumer.sql.dead_if_new, *key, _naming(own_id, reason), body,
+                              *key, new_id=substitute_id)
 
     async def park_without_id(self, envelope: Envelope, substitute_id: str, reason: str) -> None:
         """Keeps it whole if its size allows, so that it can be processed once its id is known."""
         own_id = envelope.message.id
         headers = with_note(envelope.headers, NO_ID, valid_id(own_id) or "")
-        sql, letter = self._consumer.sql, (substitute_id, self._consumer.name)
-        reason = _naming(own_id, reason)
         if not is_too_large_to_retry(body := envelope.body):
             try:
-                await self._statement(sql.fail, *letter, reason, body, headers, None, False)
+                await self._statement(self._consumer.sql.fail, substitute_id, self._consumer.name,
+                                      _naming(own_id, reason), body, headers, None, False,
+                                      new_id=substitute_id)
                 return
             except Exception as error:
                 if classify(error) != "invalid":
                     raise
-        check_payload(body)
-        await self._statement(sql.dead, *letter, reason, bytes_of(envelope.message.body))
+        await self.park_as_substitute(own_id, reason, bytes_of(envelope.message.body),
+                                      substitute_id)
 
     async def park_again(self, letter: Message, reason: str) -> Result:
         await self._statement(self._consumer.sql.fail_again, letter.id, self._consumer.name,
@@ -69,10 +72,11 @@ class Parking:
         try:
             key = (key_of(message), self._consumer.name)
             if order_key is None:
-                rows = await self._statement(sql.dead_if_new, *key, reason, body, *key)
+                rows = await self._statement(sql.dead_if_new, *key, reason, body, *key,
+                                             new_id=key[0])
             else:
                 rows = await self._statement(sql.dead_in_line_if_new, *key, reason, body,
-                                             *key, order_key, *key)
+                                             *key, order_key, *key, new_id=key[0])
         except Exception as error:
             if classify(error) != "invalid":
                 raise

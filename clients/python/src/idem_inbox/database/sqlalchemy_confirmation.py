@@ -1,6 +1,5 @@
-"""Confirms a commit in one round trip, below SQLAlchemy, so that no listener runs for it."""
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+"""Confirms a commit below SQLAlchemy, so that no listener runs for it."""
+from contextlib import closing
 from typing import Any
 
 from sqlalchemy.engine import Connection
@@ -17,6 +16,7 @@ def confirm(connection: Connection, receipt: Receipt) -> None:
         has_committed = _has_committed(connection, receipt.id)
     except Exception as error:
         connection.invalidate()
+        receipt.raise_if_unknown(error)
         raise_as_outage(error)
         raise
     if not has_committed:
@@ -25,25 +25,25 @@ def confirm(connection: Connection, receipt: Receipt) -> None:
 
 
 def _has_committed(connection: Connection, transaction_id: int) -> bool:
+    """Asks inside a transaction, because a pooler may send a lone SELECT to a replica.
+
+    After a no, it commits nothing, because the transaction in question may be the open one.
+    """
     adapted: Any = connection.connection.dbapi_connection
     if connection.dialect.driver == "asyncpg":
-        # Only a statement without parameters is not prepared first, and it returns only its tag.
-        sql = f"SELECT WHERE ({HAS_COMMITTED % transaction_id})"
-        return bool(adapted.run_async(lambda driver: driver.execute(sql)) == "SELECT 1")
-    with _without_begin(adapted, connection.dialect.driver), closing(adapted.cursor()) as cursor:
+        return bool(adapted.run_async(lambda driver: _ask_asyncpg(driver, transaction_id)))
+    with closing(adapted.cursor()) as cursor:
         cursor.execute(HAS_COMMITTED, (transaction_id,))
-        return bool(cursor.fetchall()[0][0])
+        [[has_committed]] = cursor.fetchall()
+    if has_committed:
+        adapted.commit()
+    return bool(has_committed)
 
 
-@contextmanager
-def _without_begin(adapted: Any, driver: str) -> Iterator[None]:
-    """Unless they have their defaults, psycopg2 would SET these options when autocommit ends."""
-    options = ("isolation_level", "readonly", "deferrable") if driver == "psycopg2" else ()
-    saved = {name: getattr(adapted, name) for name in options}
-    for name in saved:
-        setattr(adapted, name, None)
-    adapted.autocommit = True
-    yield
-    adapted.autocommit = False
-    for name, value in saved.items():
-        setattr(adapted, name, value)
+async def _ask_asyncpg(driver: Any, transaction_id: int) -> bool:
+    await driver.execute("BEGIN")
+    # Only a statement without parameters is not prepared first, and it returns only its tag.
+    if await driver.execute(f"SELECT WHERE ({HAS_COMMITTED % transaction_id})") != "SELECT 1":
+        return False
+    await driver.execute("COMMIT")
+    return True

@@ -2,6 +2,7 @@
 from collections.abc import Callable
 from typing import Self
 
+from ..messages.returned import Nothing
 from ..messages.types import Outgoing
 from ..outbox.destinations import OutboxMetrics
 from ..runtime.threads import run_blocking
@@ -24,7 +25,7 @@ class Hosted:
         service = self._lifecycle
         return service.destinations.metrics(service.dispatcher.oldest_unsent_seconds)
 
-    def set_default_publisher(self, publish: Callable[[Outgoing], object]) -> None:
+    def set_default_publisher(self, publish: Callable[[Outgoing], Nothing]) -> None:
         """For a source: publishes outgoing messages, unless the publish option does."""
         if self._lifecycle.destinations.publish is None:
             self._lifecycle.destinations.publish = publish

@@ -1,6 +1,6 @@
 """The asyncio interface. Its methods are those of SyncBase."""
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import Any
+from typing import Any, overload
 
 from ..database.interface import Db, Tx
 from ..messages.types import Body, Message, Position, Result
@@ -31,10 +31,21 @@ class AsyncBase(Core[Db, Tx]):
     async def position(self, stream: str) -> int | None:
         return await self._position(stream)
 
+    @overload
+    async def act(self, message: Message, effect: Callable[[Message], Awaitable[None]], *,
+                  was_done: Callable[[Message], Awaitable[bool | None]] | None = None,
+                  on_done: Callable[[Tx, Message], Awaitable[object]] | None = None,
+                  lease: float = 60) -> Result: ...
+
+    @overload
     async def act(self, message: Message, effect: Callable[[Message], Awaitable[object]], *,
                   was_done: Callable[[Message], Awaitable[bool | None]] | None = None,
-                  on_done: Callable[[Tx, Message], Awaitable[object]]
-                  | Callable[[Tx, Message, Any], Awaitable[object]] | None = None,
+                  on_done: Callable[[Tx, Message, Any], Awaitable[object]],
+                  lease: float = 60) -> Result: ...
+
+    async def act(self, message: Message, effect: Callable[[Message], Awaitable[object]], *,
+                  was_done: Callable[[Message], Awaitable[bool | None]] | None = None,
+                  on_done: Callable[..., Awaitable[object]] | None = None,
                   lease: float = 60) -> Result:
         return await self._deliver_act(
             message, self._act(message, effect, was_done, on_done, lease))

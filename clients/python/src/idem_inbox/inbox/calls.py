@@ -11,7 +11,7 @@ from ..messages.error_text import describe
 from ..messages.errors import RetryLater, UsageError, raise_if_no_verdict
 from ..messages.handling import any_running_handler
 from ..messages.log import log, log_result, remedy
-from ..messages.types import Call, Message, Position, Result, label_of
+from ..messages.types import Call, Message, Position, Result, key_of, label_of
 from ..runner.retries import Retries
 from . import memory
 from .chore import Chore
@@ -51,10 +51,19 @@ class Core(SideEffects[Db, Tx]):
     async def _deliver_act(self, message: Message, work: Awaitable[list[Result]]) -> Result:
         """A handler that ignored the verdict would commit without its side effect."""
         [result] = await self._deliver("act", [message], work)
-        if result.verdict != "ack" and any_running_handler():
+        if not (handler := any_running_handler()):
+            return result
+        if result.verdict != "ack":
             why = describe(result.error) if result.error else result.outcome
             raise RuntimeError("act() has neither performed its side effect nor found it done"
                                f" ({why})") from result.error
+        # Only a duplicate counts, because the same names may belong to another inbox.
+        names = (self._consumer, key_of(message))
+        if result.outcome == "duplicate" and names in handler.acts:
+            raise UsageError("this handler has already called act() with the same id and consumer,"
+                             " so the second side effect was not performed; use another consumer's"
+                             " name for it")
+        handler.acts.add(names)
         return result
 
     async def _observed(self, operation: Operation, messages: Sequence[Message | Position],

@@ -21,12 +21,14 @@ class DeadLetters(Base[Db, Tx]):
                     self._sql.dead_position, message.stream, message.position, self._consumer,
                     reason, body, message.after)
                 if outcome == "duplicate":
-                    await self._parking.park_as_substitute(key_of(message), reason, body)
+                    await self._parking.park_as_substitute(key_of(message), reason, body,
+                                                           new_substitute_id())
                     _refuse_commit(error)
                 elif outcome != "claimed":
                     return Result("retry", outcome)
             elif self._store_dead and two_phase:
-                await self._parking.park(message, reason, is_mismatch=not error)
+                await self._parking.park(message, reason, new_substitute_id(),
+                                         is_mismatch=not error)
             elif self._store_dead:
                 headers = encode_incoming(getattr(message, "headers", None),
                                           TEXT_BODY if isinstance(message.body, str) else None)

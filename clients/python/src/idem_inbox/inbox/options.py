@@ -11,6 +11,7 @@ from ..database.interface import Adapter, Db, Tx
 from ..database.statements import interval
 from ..messages.errors import UsageError
 from ..messages.events import CauseLog
+from ..messages.returned import Nothing
 from ..messages.types import Call, Message, Outgoing, Position
 from ..runner.letter_store import LetterStore
 from ..runtime.interface import Runtime
@@ -29,7 +30,7 @@ class Base(ABC, Generic[Db, Tx]):
         self, database: Db, consumer: str, *, schema: str | None = None,
         fingerprint: Literal["bytes", "json", "none"] = "bytes", attempts: int | None = None,
         pause: float = 0.2, max_wait: float | None = None, store_dead: bool = True,
-        publish: Callable[[Outgoing], object] | None = None, retry_for: float = 300,
+        publish: Callable[[Outgoing], Nothing] | None = None, retry_for: float = 300,
         publish_timeout: float | None = None,
         observe: Callable[[Call], AbstractContextManager[object]] | None = None,
     ) -> None:

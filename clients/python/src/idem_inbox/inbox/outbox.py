@@ -9,9 +9,10 @@ from ..database.time_limits import Job, current_job
 from ..messages.errors import RunnerStopped, UsageError, raise_if_no_verdict
 from ..messages.events import CauseLog
 from ..messages.headers import encode_outgoing
+from ..messages.returned import require_nothing
 from ..messages.types import Body, Message, Outgoing, Position, Result, bytes_of, key_of, retry
 from ..outbox.concurrency import LARGEST_TAKE, MOST_BYTES
-from ..outbox.destinations import check_timeout, require_confirmation
+from ..outbox.destinations import check_timeout
 from ..outbox.failures import failure_of
 from ..outbox.leases import Lease, Take
 from ..outbox.sending import DELETE_EVERY, Confirmed, store_outgoing
@@ -148,7 +149,7 @@ class Outbox:
 
     async def _publish_one(self, outgoing: Outgoing) -> None:
         assert self.publish
-        require_confirmation(await self._runtime.call(self.publish, outgoing))
+        require_nothing(await self._runtime.call(self.publish, outgoing))
 
     async def _publish_in_time(self, outgoing: Outgoing) -> None:
         job, ended = Job(), self._runtime.signal()

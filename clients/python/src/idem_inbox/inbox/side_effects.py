@@ -17,7 +17,7 @@ from ..messages.errors import (
 )
 from ..messages.handling import any_running_handler
 from ..messages.log import log
-from ..messages.returned import raise_if_failure
+from ..messages.returned import ValueReturned, require_nothing
 from ..messages.types import Message, Result, bytes_of, key_of, retry
 from . import memory
 from .processing import Processing, Round
@@ -49,11 +49,12 @@ class SideEffects(Processing[Db, Tx]):
             invalid = classify(error) == "invalid"
             return [await self._dead(message, error, two_phase=True) if invalid else retry(error)]
         done, value = Round(), None
+        takes_value = on_done is not None and _wants_value(on_done)
 
         async def complete(tx: Tx) -> None:
             if (await self._tx.query(tx, self._sql.complete, *key, attempt))[0][0] and on_done:
                 has_handler.set(True)
-                await self._runtime.call(on_done, tx, message, *[value] * _wants_value(on_done))
+                await self._runtime.call(on_done, tx, message, *[value] * takes_value)
                 if not (await self._tx.query_as_consumer(tx, self._sql.is_completed, *key))[0][0]:
                     raise TransactionEnded(ENDED)
 
@@ -68,7 +69,7 @@ class SideEffects(Processing[Db, Tx]):
                     if not (interrupted and await self._ask(was_done, message)):
                         failure = self._last_failure(message, attempt) if interrupted else None
                         if failure is None:
-                            value, failure = await self._try(message, effect)
+                            value, failure = await self._try(message, effect, takes_value)
                 if failure is not None:
                     return [await self._give_up(message, attempt, failure)]
                 await self._tx.commit(complete, done.late)
@@ -131,13 +132,16 @@ class SideEffects(Processing[Db, Tx]):
         trouble = memory.trouble((self._consumer, key_of(message)))
         return trouble.error if attempt - 1 - trouble.postponements >= self._attempts else None
 
-    async def _try(self, message: Message, effect: Callback) -> tuple[object, Exception | None]:
-        """Returns the value, or the error of an effect that did not happen; raises if unknown.
+    async def _try(self, message: Message, effect: Callback,
+                   takes_value: bool) -> tuple[object, Exception | None]:
+        """Returns the value, or an error that ends the attempt.
 
-        After any other error the effect may still happen, so was_done must wait for the lease.
+        Any other error is raised. The effect may still happen, so was_done must wait for the lease.
         """
         try:
-            raise_if_failure(value := await self._runtime.call(effect, message))
+            value = await self._runtime.call(effect, message)
+            if not takes_value:
+                require_nothing(value, ", or give on_done a third parameter for it")
             return value, None
         except InvalidMessage as error:
             return None, error
@@ -160,6 +164,6 @@ class SideEffects(Processing[Db, Tx]):
         if self._store_dead:
             await self._tx.statement(self._sql.dead_attempt, *fenced, describe(error),
                                      bytes_of(message.body))
-        elif isinstance(error, InvalidMessage):  # otherwise a replay must reconcile first
-            await self._tx.statement(self._sql.abandon, *fenced)
+        elif isinstance(error, InvalidMessage) and not isinstance(error, ValueReturned):
+            await self._tx.statement(self._sql.abandon, *fenced)  # or a replay must reconcile first
         return Result("dead", error=error)

@@ -1,6 +1,6 @@
 """The synchronous interface."""
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any
+from typing import Any, overload
 
 from ..database.interface import Db, Tx
 from ..messages.types import Body, Message, Position, Result
@@ -55,21 +55,32 @@ class SyncBase(Core[Db, Tx]):
         """Returns the last processed position, or None for a new stream."""
         return run_blocking(self._position(stream))
 
+    @overload
+    def act(self, message: Message, effect: Callable[[Message], None], *,
+            was_done: Callable[[Message], bool | None] | None = None,
+            on_done: Callable[[Tx, Message], object] | None = None,
+            lease: float = 60) -> Result: ...
+
+    @overload
     def act(self, message: Message, effect: Callable[[Message], object], *,
             was_done: Callable[[Message], bool | None] | None = None,
-            on_done: Callable[[Tx, Message], object] | Callable[[Tx, Message, Any], object]
-            | None = None, lease: float = 60) -> Result:
+            on_done: Callable[[Tx, Message, Any], object], lease: float = 60) -> Result: ...
+
+    def act(self, message: Message, effect: Callable[[Message], object], *,
+            was_done: Callable[[Message], bool | None] | None = None,
+            on_done: Callable[..., object] | None = None, lease: float = 60) -> Result:
         """Performs a side effect outside the database, under a lease that a thread renews.
 
-        effect: may raise RetryLater or InvalidMessage only if it certainly did not happen. A
-            returned failure counts as raised; see Effect. If it queries the database, the inbox
-            needs a pool.
+        effect: may raise RetryLater or InvalidMessage only if it certainly did not happen. If it
+            returns a value that on_done does not take, its outcome is unknown and the verdict is
+            dead. If it queries the database, the inbox needs a pool.
         was_done: tells whether an interrupted attempt succeeded; None means unknown. The first
             delivery after the end of the lease calls it.
         on_done: runs in the transaction that completes the record. If it requires a third argument,
             that is the effect's value, or None after was_done has returned True.
 
         Inside a handler, this raises unless the verdict is ack, so that the handler fails too.
+        It also raises if the same try has already acted under this id and consumer.
         """
         return run_blocking(self._deliver_act(
             message, self._act(message, effect, was_done, on_done, lease)))

@@ -22,6 +22,8 @@ class HandlerCall:
     has_ended: bool = field(default=False, kw_only=True)
     # The error of a send that shows that the transaction has ended. The handler may swallow it.
     late_send: Exception | None = field(default=None, kw_only=True)
+    # The consumer and id of each act() that has performed its side effect or found it done.
+    acts: set[tuple[str, str]] = field(default_factory=set, kw_only=True)
 
     def __enter__(self) -> None:
         pass

@@ -1,35 +1,17 @@
-"""Finds the failure in what an effect or a publisher returns, since many clients raise none."""
-from collections.abc import Mapping
+"""An effect or a publisher succeeds only by returning nothing."""
+from collections.abc import Awaitable
 
-from .errors import STATUS_NAMES
+from .errors import InvalidMessage
 
-LOWEST_FAILING_STATUS = 400
-
-
-class ReturnedFailure(RuntimeError):
-    status: float | None = None  # which classify() reads
+Nothing = Awaitable[None] | None
 
 
-def raise_if_failure(value: object) -> None:
-    """A failure is an exception, a response with an HTTP error's status, or has an error set."""
-    if value is None:
-        return
-    if isinstance(value, Exception):
-        raise value
-    for name in STATUS_NAMES:
-        status = _member(value, name)
-        if isinstance(status, int | float) and status >= LOWEST_FAILING_STATUS:
-            failure = ReturnedFailure(f"the call returned the status {status:g}")
-            failure.status = status
-            raise failure
-    if (error := _member(value, "error")) and not callable(error):
-        raise ReturnedFailure(f"the call returned an error: {error}")
+class ValueReturned(InvalidMessage):
+    """It parks the message, but unlike its base class, it does not say that nothing happened."""
 
 
-def _member(value: object, name: str) -> object:
-    if isinstance(value, Mapping) and name in value:
-        return value[name]
-    try:
-        return getattr(value, name, None)
-    except LookupError:  # from a __getattr__() that looks up a key
-        return None
+def require_nothing(value: object, remedy: str = "") -> None:
+    """Many clients return their failures. The value is not shown, because it may be private."""
+    if value is not None:
+        raise ValueReturned("the call returned a value, so its outcome is unknown; check the"
+                            f" provider's answer, raise if it failed, and return nothing{remedy}")

@@ -6,12 +6,11 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Protocol
+from typing import Protocol
 
 from ..database.time_limits import Job, TimeLimits
 from ..messages import tracing
-from ..messages.errors import UsageError
-from ..messages.returned import raise_if_failure
+from ..messages.returned import Nothing, require_nothing
 from ..messages.types import Outgoing
 from ..runtime.interface import Runtime
 from .effect_record import Hold
@@ -68,7 +67,7 @@ class PackagedPublisher:
     is_async: bool
     timeout: float
 
-    def __call__(self, outgoing: Outgoing) -> object:
+    def __call__(self, outgoing: Outgoing) -> Nothing:
         if self.is_async:
             return self.broker.publish(outgoing)
         # With a timeout of its own, so that no thread hangs.
@@ -79,25 +78,6 @@ class PackagedPublisher:
 def check_timeout(seconds: float) -> None:
     if not 0 < seconds < 1e6:
         raise ValueError("publish_timeout must be positive and finite")
-
-
-def require_confirmation(result: Any) -> None:
-    """Checks what publish returned. kafka-python's futures have attributes instead of methods."""
-    def read(name: str) -> object:
-        value = getattr(result, name, None)
-        return value() if callable(value) else value
-
-    if result is None:
-        return
-    if result is False or read("done") is False or read("is_done") is False:
-        raise UsageError("publish must wait for the broker's confirmation, and raise without it;"
-                         f" it returned {'False' if result is False else 'an unfinished future'}")
-    if read("done") is True or read("is_done") is True:
-        if read("cancelled") is True:
-            raise RuntimeError("publishing was cancelled")
-        if isinstance(error := read("exception"), Exception):
-            raise error
-    raise_if_failure(result)
 
 
 class Destinations:
@@ -142,7 +122,7 @@ class Destinations:
             if self.publish is None:
                 raise LookupError(f"the destination {outgoing.destination!r} is no effect, and"
                                   " there is no publisher")
-            require_confirmation(await self._limits.callback(
+            require_nothing(await self._limits.callback(
                 partial(self._runtime.call, self.publish, outgoing)))
 
     async def publish_to(self, broker: Broker, outgoing: Outgoing) -> None:

@@ -45,6 +45,7 @@ class Lease:
     ended_at: float = 0
     error: Exception | None = None  # with which it has ended
     is_deleted: bool = False  # by its effect
+    is_parked: bool = False  # by the report of its failure, if that has committed
     job: Job = field(default_factory=Job)
     cancel: Callable[[], object] | None = None
     serial_waiter: Signal | None = None  # on which the next serial call waits for this one

@@ -20,7 +20,7 @@ class Handler:
     def __init__(self, consumer: str, function: Callable[[Any, Message], object], runtime: Runtime,
                  outbox: HandlerOutbox) -> None:
         self._consumer = consumer
-        self.function = function
+        self._function = function
         self._runtime = runtime
         self._outbox = outbox
         self._running: set[Job] = set()
@@ -37,7 +37,7 @@ class Handler:
         self._running.add(job)
         try:
             with call:
-                value = await self._runtime.call(self.function, tx, message)
+                value = await self._runtime.call(self._function, tx, message)
         finally:
             self._running.discard(job)
             handling.current.set(outer)

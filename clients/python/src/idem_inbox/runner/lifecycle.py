@@ -24,16 +24,15 @@ from .handler import Handler
 from .letter_store import LetterStore
 from .retention import may_have_forgotten
 from .retry_loop import RetryLoop
+from .rivals import Occupancy
 from .single_try import SingleTry, TryResult
 from .slots import Slots
 from .substitutes import Substitutes
+from .topics import Topics
 from .tries import Observe, Tries
 
 POLL_SECONDS = 1
 STEP_PAUSE_SECONDS = 0.01
-
-# For each runner that is running in this process: where its letters are, and its handler.
-_running: dict[object, tuple[object, object]] = {}
 
 
 class Lifecycle(Service):
@@ -46,6 +45,8 @@ class Lifecycle(Service):
                          slots=slots)
         runtime, transactions, log = self.runtime, self._transactions, self.log
         self._finders = finders
+        self._occupancy = Occupancy(handler)
+        self.topics = Topics()
         self.outbox = HandlerOutbox(consumer, transactions, runtime, self._limits, self._activities,
                                     self.destinations, self.dispatcher, self.deadlines, log, slots)
         self._handler = Handler(consumer.name, handler, runtime, self.outbox)
@@ -58,8 +59,8 @@ class Lifecycle(Service):
                                     self.outbox, observe, log)
         self._retry_loop = RetryLoop(
             runtime, transactions, self._slots, letters, tries, self._catch_up, pacing,
-            Substitutes(finders, transactions, letters, tries), self._activities, self.deadlines,
-            self._longest_try, log)
+            Substitutes(finders, transactions, letters, tries), self.topics, self._activities,
+            self.deadlines, self._longest_try, log)
         self._deliveries = Deliveries(transactions, self._slots, letters, tries, self._catch_up,
                                       pacing, runtime.signal, self._retry_loop.wake,
                                       is_polling=options.polling)
@@ -156,14 +157,9 @@ class Lifecycle(Service):
         return inbox
 
     def _begin_loops(self, inbox: InboxFacts) -> None:
+        self._occupancy.take((inbox.database, self.consumer.schema, self.consumer.name))
         if inbox.is_portable and inbox.has_standby and not inbox.may_await_standby:
             self.log.announce(Event.STANDBY_NOT_AWAITED)
-        address = (inbox.database, self.consumer.schema, self.consumer.name)
-        # The same method of two instances counts as one handler.
-        function = getattr(self._handler.function, "__func__", self._handler.function)
-        _running[self] = address, function
-        if any(place == address and other != function for place, other in list(_running.values())):
-            self.log.announce(Event.SHARED_CONSUMER)
         self._begin_loop(self._retry_loop, partial(self._retry_loop.run, POLL_SECONDS))
         self._begin_dispatcher(POLL_SECONDS)
         self._begin_maintenance()
@@ -187,7 +183,7 @@ class Lifecycle(Service):
 
     def _end_loops(self) -> None:
         super()._end_loops()
-        _running.pop(self, None)
+        self._occupancy.release()
         self._slots.close()
         self._catch_up.close()
         self._retry_loop.wake()

@@ -13,6 +13,7 @@ from ..hosting.service import Service, ServiceOptions
 from ..hosting.startup import InboxFacts
 from ..messages.errors import UsageError
 from ..messages.events import Event
+from ..messages.returned import Nothing
 from ..messages.types import Outgoing
 from ..outbox.concurrency import MOST_SERIAL
 from ..outbox.effects import EffectsOption
@@ -42,7 +43,7 @@ class AnyRelay(Hosted, Generic[Db], metaclass=ABCMeta):
     _lifecycle_class: type[RelayLifecycle] = RelayLifecycle
 
     def __init__(
-        self, database: Db, sender: str, *, publish: Callable[[Outgoing], object] | None = None,
+        self, database: Db, sender: str, *, publish: Callable[[Outgoing], Nothing] | None = None,
         effects: EffectsOption | None = None, publish_timeout: float = 30,
         schema: str | None = None, grace: float = 20, time_limit: float = 60,
         publish_concurrency: int | None = None, polling: bool = True, maintain: bool = False,

@@ -19,6 +19,7 @@ from .letter_store import Letter, LetterStore
 from .retries import Retries
 from .slots import Slots
 from .substitutes import Substitutes
+from .topics import Topics
 from .tries import Tries
 
 # A letter whose process died may kill the next one too. So a new runner first gives the broker's
@@ -31,8 +32,8 @@ TAKE_SECONDS = 1
 class RetryLoop(Retries):
     def __init__(self, runtime: Runtime, transactions: Transactions, slots: Slots,
                  letters: LetterStore, tries: Tries, catch_up: CatchUp, pacing: Pacing,
-                 substitutes: Substitutes, activities: Activities, deadlines: Deadlines,
-                 longest_try: Callable[[], float], log: CauseLog) -> None:
+                 substitutes: Substitutes, topics: Topics, activities: Activities,
+                 deadlines: Deadlines, longest_try: Callable[[], float], log: CauseLog) -> None:
         super().__init__(letters, log, transactions.lease, tries.run,
                          partial(tries.observed, "retry"))
         self._transactions = transactions
@@ -40,6 +41,8 @@ class RetryLoop(Retries):
         self._catch_up = catch_up
         self._pacing = pacing
         self._substitutes = substitutes
+        self._topics = topics
+        self._tries = tries
         self._activities = activities
         self._deadlines = deadlines
         self.longest_work = longest_try
@@ -132,6 +135,8 @@ class RetryLoop(Retries):
 
     async def _retry(self, letter: Letter, envelope: Envelope) -> Result:
         try:
+            if refusal := self._topics.refusal_of(envelope.message):
+                return await self._tries.fail(envelope, refusal)
             return await super()._retry(letter, envelope)
         except (RunnerStopped, DatabaseUnavailable):  # the next runner need not wait for the lease
             await self._give_back(letter)

@@ -2,7 +2,7 @@ using System.Text.Json;
 using System.Text.Json.Nodes;
 using IdemInbox;
 
-// The part of the protocol whose types the packages of 1.4 lack.
+// Converts keys, properties and results between the protocol and the package's types.
 internal static class Conversions
 {
     public static string SnakeCase(Enum value) => JsonNamingPolicy.SnakeCaseLower.ConvertName($"{value}");

@@ -78,8 +78,7 @@ async Task<JsonNode?> PerformAsync(JsonNode request, Scope? scope)
             relay = (bool?)request["relay"] == true ? CreateRelay() : null;
             if (relay != null)
                 return null;
-            runner = onContext ? CreateOnContext() : CreateOnDataSource(
-                (work, _) => ObeyAsync("try", Describe(work), new(work.Connection, work)));
+            runner = onContext ? CreateOnContext() : CreateOnDataSource(NewHandler());
             return null;
         case "start" when (bool?)request["wait"] == false:
             Action start = relay != null ? relay.StartInBackground : runner.StartInBackground;
@@ -115,12 +114,20 @@ async Task<JsonNode?> PerformAsync(JsonNode request, Scope? scope)
             var time = Seconds(request["seconds"])!.Value;
             return await (relay?.RunDueAsync(time) ?? runner.RunDueAsync(time));
         case "start_rival":
-            await CreateOnDataSource((_, _) => Task.CompletedTask).StartAsync();
+            await CreateOnDataSource((bool?)request["same_code"] == true ? NewHandler() : (_, _) => Task.CompletedTask).StartAsync();
             return null;
         case "act":
-            Task Act() => (bool?)request["fails"] == true ? throw new FormatException("planned failure") : Task.CompletedTask;
+            Task Act() => (bool?)request["fails"] == true ? throw new FormatException("planned failure")
+                : request["returns"] is { } value ? Task.FromResult(value) : Task.CompletedTask;
             var claim = new Claim((string)request["id"]!, (string)request["consumer"]!) { Schema = Schema() };
-            return $"{await source.ActAsync(claim, Act, wasDone: null)}";
+            return Conversions.SnakeCase(await source.ActAsync(claim, Act, wasDone: null));
+        case "add_source_topics":
+            // The last release lacks this method.
+            ((dynamic)runner).AddSourceTopics(request["topics"]!.AsArray().Select(topic => (string)topic!));
+            return null;
+        case "spoil_commit":
+            Spoiler.Contexts[scope!.Context!] = true;
+            return null;
         case "start":
             await runner.StartAsync();
             return null;
@@ -171,6 +178,16 @@ Task<Guid> SendAsync(JsonNode step, Scope scope)
     return scope.Work!.Outbox.SendAsync(destination, body, headers);
 }
 
+// A task's type is fixed before the scenario answers, so the request "create" chooses it.
+Task CallAsync(string name, UnsentMessage outgoing)
+{
+    static async Task WithoutResult(Task call) => await call;
+    var call = ObeyAsync(name, Describe(outgoing), null);
+    return (bool?)created["returns"] == true ? call : WithoutResult(call);
+}
+
+InboxHandler NewHandler() => (work, _) => ObeyAsync("try", Describe(work), new(work.Connection, work));
+
 string Consumer() => (string)created["consumer"]!;
 
 string? Schema() => (string?)created["options"]!["schema"];
@@ -183,7 +200,7 @@ InboxConsumer OwnLoop(bool publishes)
     void Set(InboxConsumerOptions options)
     {
         options.Schema = Schema() ?? "In box";      // unlike a runner, it does not search other schemas
-        options.Publisher = publishes ? (outgoing, _) => ObeyAsync("publish", Describe(outgoing), null) : null;
+        options.Publisher = publishes ? (outgoing, _) => CallAsync("publish", outgoing) : null;
     }
 
     Task Handle(InboxWork work, DbContext? on) => ObeyAsync("try", Describe(work), new(work.Connection, work, on));
@@ -204,7 +221,8 @@ InboxRunner CreateOnContext() => ServicesWithContext()
 IServiceCollection ServicesWithContext() => new ServiceCollection()
     .AddLogging(log => log.AddProvider(new SuiteLog())
         .AddFilter("Microsoft", LogLevel.None).AddFilter("Npgsql", LogLevel.None))
-    .AddDbContext<DbContext>(options => options.UseNpgsql(ConnectionString(created["pool"]!)));
+    .AddDbContext<DbContext>(options => options.UseNpgsql(ConnectionString(created["pool"]!))
+        .AddInterceptors((bool?)created["pool"]!["hooks"] == true ? [new Spoiler()] : []));
 
 InboxRunnerOptions Configure(InboxRunnerOptions options)
 {
@@ -217,7 +235,7 @@ InboxRunnerOptions Configure(InboxRunnerOptions options)
     if ((string?)given["fingerprint"] is { } fingerprint)
         options.Fingerprint = Enum.Parse<BodyComparison>(fingerprint, ignoreCase: true);
     if ((bool)created["publishes"]!)
-        options.Publisher = (outgoing, _) => ObeyAsync("publish", Describe(outgoing), null);
+        options.Publisher = (outgoing, _) => CallAsync("publish", outgoing);
     options.FindId = Conversions.Finder(created["find_id"]);
     options.FindKey = Conversions.Finder(created["find_key"]);
     options.Effects = effects;
@@ -229,7 +247,7 @@ InboxRunnerOptions Configure(InboxRunnerOptions options)
 }
 
 InboxEffect EffectOf(JsonNode given) => new(
-    (outgoing, _) => ObeyAsync("perform", Describe(outgoing), null),
+    (outgoing, _) => CallAsync("perform", outgoing),
     (bool?)given["was_done"] == true
         ? async (outgoing, _) => (bool?)await ObeyAsync("was_done", Describe(outgoing), null)
         : null,

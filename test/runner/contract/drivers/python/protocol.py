@@ -89,8 +89,7 @@ def options_of(request, on_outgoing):
         effect = partial(on_outgoing, "perform")
         if given:
             was_done = partial(on_outgoing, "was_done") if given.get("was_done") else None
-            newer = {each: given[each] for each in given.keys() - {"was_done", "lease"}}
-            effect = idem_inbox.Effect(effect, was_done, given.get("lease") or 60, **newer)
+            effect = idem_inbox.Effect(effect, **given | {"was_done": was_done})
         options.setdefault("effects", {})[name] = effect
     return options
 
@@ -100,6 +99,8 @@ def use_member(runner, request):
     match request["do"]:
         case "slots":
             return runner.slots
+        case "add_source_topics":
+            return runner.add_source_topics(request["topics"])
         case "status":
             return vars(runner.status())
         case "outbox_metrics":
@@ -147,6 +148,12 @@ def message_of(request):
 
 def value_of(step):
     return RuntimeError(step["error"]) if "error" in step else step.get("value")
+
+
+def action_result(request):
+    if request.get("fails"):
+        raise RuntimeError("planned failure")
+    return request.get("returns")
 
 
 def spoil_commit(session):

@@ -46,8 +46,8 @@ async def nothing(*_):
     pass
 
 
-async def fail(_message):
-    raise RuntimeError("planned failure")
+async def act(request, _message):
+    return protocol.action_result(request)
 
 
 async def next_step(steps):
@@ -94,7 +94,8 @@ class Driver:
             case "run_due":
                 return await self.runner.run_due(request["seconds"])
             case "start_rival":
-                await self.module.AsyncRunner(self.database, self.runner.consumer, nothing).start()
+                handler = partial(self.handler) if request.get("same_code") else nothing
+                await self.module.AsyncRunner(self.database, self.runner.consumer, handler).start()
             case "start_relay":
                 await self.module.AsyncRelay(self.database, request["sender"],
                                              effects=self.effects).start()
@@ -113,7 +114,7 @@ class Driver:
                 async with transaction(sys.argv[1], self.database) as own:
                     await self.obey("transaction", {"call": request["call"]}, own)
             case "process":
-                async with self.own_loop() as self.sender:
+                async with self.own_loop(publish=self.publish) as self.sender:
                     result = await self.sender.process(protocol.message_of(request), self.handler)
                     return result.verdict
             case "sweep":
@@ -135,8 +136,7 @@ class Driver:
             case "act":
                 async with await AsyncConnection.connect() as other:
                     inbox = self.module.AsyncInbox(other, request["consumer"], schema=self.schema)
-                    await inbox.act(Message(request["id"]),
-                                    fail if request.get("fails") else nothing)
+                    return (await inbox.act(Message(request["id"]), partial(act, request))).outcome
             case _:
                 return protocol.use_member(self.runner, request)
 
@@ -145,6 +145,7 @@ class Driver:
             sys.argv[1], request["pool"].get("size", protocol.POOL_SIZE))
         name, options = request["consumer"], protocol.options_of(request, self.on_outgoing)
         self.schema, self.effects = options.get("schema"), options.get("effects")
+        self.publish = options.get("publish")
         if request.get("relay"):
             self.runner = self.module.AsyncRelay(self.database, name, **options)
         else:

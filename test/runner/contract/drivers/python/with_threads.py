@@ -67,13 +67,12 @@ def connect():
     return psycopg.connect(autocommit=True)
 
 
-def fail(_message):
-    raise RuntimeError("planned failure")
-
-
 class Driver:
     def handler(self, tx, message):
         self.obey("try", protocol.describe(message), tx, message)
+
+    def new_handler(self):
+        return lambda tx, message: self.handler(tx, message)
 
     def on_outgoing(self, event, outgoing):
         return self.obey(event, protocol.describe(outgoing))
@@ -104,7 +103,8 @@ class Driver:
             case "run_due":
                 return self.runner.run_due(request["seconds"])
             case "start_rival":
-                self.module.Runner(self.database, self.runner.consumer, lambda *_: None).start()
+                handler = self.new_handler() if request.get("same_code") else lambda *_: None
+                self.module.Runner(self.database, self.runner.consumer, handler).start()
             case "start_relay":
                 relay = self.module.Relay(self.database, request["sender"], effects=self.effects)
                 relay.start()
@@ -118,7 +118,7 @@ class Driver:
                 with transaction(sys.argv[1], self.database) as own:
                     self.obey("transaction", {"call": request["call"]}, own)
             case "process":
-                with self.own_loop() as self.sender:
+                with self.own_loop(publish=self.publish) as self.sender:
                     return self.sender.process(protocol.message_of(request), self.handler).verdict
             case "sweep":
                 with self.own_loop(publish=partial(self.on_outgoing, "publish")) as inbox:
@@ -137,7 +137,8 @@ class Driver:
             case "act":
                 with connect() as connection:
                     inbox = self.module.Inbox(connection, request["consumer"], schema=self.schema)
-                    inbox.act(Message(request["id"]), fail if request.get("fails") else id)
+                    return inbox.act(Message(request["id"]),
+                                     lambda _: protocol.action_result(request)).outcome
             case "fork":
                 return self.call_in_child(request["method"])
             case _:
@@ -148,10 +149,11 @@ class Driver:
             sys.argv[1], request["pool"].get("size", protocol.POOL_SIZE))
         name, options = request["consumer"], protocol.options_of(request, self.on_outgoing)
         self.schema, self.effects = options.get("schema"), options.get("effects")
+        self.publish = options.get("publish")
         if request.get("relay"):
             self.runner = self.module.Relay(self.database, name, **options)
         else:
-            self.runner = self.module.Runner(self.database, name, self.handler, **options)
+            self.runner = self.module.Runner(self.database, name, self.new_handler(), **options)
         self.consumer, self.sender = name, self.runner
 
     @contextmanager

@@ -1,0 +1,57 @@
+"""Which of Python's callables count as one handler, and the manual's find_id for UUIDs."""
+import functools
+import uuid
+
+import pytest
+
+from idem_inbox import Message, UsageError
+from idem_inbox.psycopg import Runner
+from servers import APP
+
+
+def traced(handler):
+    @functools.wraps(handler)
+    def wrapper(tx, message):
+        return handler(tx, message)
+
+    return wrapper
+
+
+class Payments:
+    def __call__(self, tx, message):
+        pass
+
+    def book(self, tx, message):
+        pass
+
+
+class Refunds:
+    def __call__(self, tx, message):
+        pass
+
+    def book(self, tx, message):
+        pass
+
+
+@pytest.mark.parametrize("handler_of", [
+    lambda instance: instance, lambda instance: instance.book,
+    lambda instance: functools.partial(instance.book), lambda instance: traced(instance.book)])
+def test_handlers_are_compared_by_their_code(world, handler_of):
+    def runner_of(instance):
+        return Runner(APP, world.consumer, handler_of(instance), polling=False)
+
+    with runner_of(Payments()), runner_of(Payments()):
+        rival = runner_of(Refunds())
+        with pytest.raises(UsageError, match="its own consumer"):
+            rival.handle(Message("a"))
+    with rival:
+        rival.handle(Message("a"))
+
+
+def test_as_a_uuid_an_id_has_no_letter_case(world):
+    seen, text = [], "5D0F2B8F-6C11-4CC2-9D5E-0192F0C17B1E"
+    with Runner(APP, world.consumer, lambda _, message: seen.append(message.id),
+                find_id=lambda message: uuid.UUID(message.id)) as runner:
+        for each in (text, text.lower()):
+            runner.handle(Message(each))
+    assert seen == [text.lower()]

@@ -1,0 +1,31 @@
+"""The parking of an outgoing message is logged as an error, and only if it has happened."""
+from harness import Gate, Mailer, Raise, expect, scenario
+from harness.callbacks import Callback
+from harness.unpolled import AMPLE, create
+from harness.world import World
+
+
+def send_mail(attempt: Callback) -> None:
+    """A slot performs a message without an ordering key, and the dispatcher one with a key."""
+    properties = {"ordering_key": "key"} if attempt.id == "keyed" else {}
+    attempt.send(attempt.id.encode(), destination="email", properties=properties)
+
+
+@scenario(any_edition=True, any_runtime=True, since="3.0")
+def test_a_message_that_is_deleted_during_its_call_is_not_logged_as_parked(world: World) -> None:
+    gate = Gate()
+
+    def refuse(mail: Callback) -> None:
+        gate(mail)
+        raise Raise("invalid")
+
+    runner = create(world, send_mail, mailer=Mailer(refuse))
+    runner.handle("keyed").wait()
+    calls = [runner.handle("unkeyed"), runner.run_due(AMPLE)]
+    gate.wait_for(2)
+    world.sql("SELECT idem_sent(ARRAY(SELECT id FROM idem_outbox))")
+    gate.open()
+    for call in calls:
+        call.wait()
+    runner.stop().wait()
+    expect(runner.logged("parked"), [])
