@@ -153,7 +153,9 @@ END $$;
 CREATE OR REPLACE FUNCTION @private@._idem_refuse_copies(c int, id text)
 RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-	IF @private@._idem_dismiss_record(c, id, NULL::bytea) THEN
+	IF @private@._idem_dismiss_record(c, id, (
+		SELECT fingerprint FROM @private@.idem_letter WHERE consumer_id = c AND message_id = id AND superseded = 0))
+	THEN
 		PERFORM @private@._idem_adopt_record(c, id, timestamptz 'infinity');
 	END IF;
 END $$;
@@ -265,4 +267,74 @@ BEGIN
 	UPDATE @private@.idem_quarantine SET dismissed_at = clock_timestamp()
 	WHERE consumer_id = c AND message_id = id AND fingerprint = delivered AND dismissed_at IS NULL;
 	RETURN FOUND;
+END $$;
+
+-- Gives a locked letter other content.  Returns true if it had some, which is then kept.
+CREATE OR REPLACE FUNCTION @private@._idem_replace_content(
+	c int, id text, delivered bytea, new_headers jsonb, new_payload jsonb, new_body bytea)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	had_content bool;
+BEGIN
+	SELECT num_nonnulls(body, payload) > 0 INTO had_content
+	FROM @private@.idem_letter WHERE consumer_id = c AND message_id = id AND superseded = 0;
+	IF had_content THEN
+		PERFORM @private@._idem_supersede(c, id);
+	END IF;
+	UPDATE @private@.idem_letter
+	SET fingerprint = delivered, headers = new_headers, payload = new_payload, body = new_body,
+		received = NULL, corrected = true
+	WHERE consumer_id = c AND message_id = id AND superseded = 0;
+	RETURN had_content;
+END $$;
+
+-- The body that a mismatch's payload stands for, as idem_body_text() shows it.
+CREATE OR REPLACE FUNCTION @private@._idem_as_body(payload jsonb) RETURNS bytea
+LANGUAGE plpgsql STABLE STRICT AS $$
+BEGIN
+	IF jsonb_typeof(payload) = 'string' THEN
+		RETURN decode(payload ->> 0, 'escape');
+	END IF;
+	RETURN convert_to(payload::text, 'UTF8');
+EXCEPTION WHEN invalid_text_representation THEN
+	RETURN convert_to(payload ->> 0, 'UTF8');
+END $$;
+
+-- Makes a mismatch the content of its id's letter, and replays that.  False unless the mismatch is open.
+-- It locks the mismatch first, as a claim does that goes on to call idem_fail().
+CREATE OR REPLACE FUNCTION @private@._idem_adopt_mismatch(c int, id text, delivered bytea)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	mismatch jsonb;
+	open_kind text;
+BEGIN
+	SELECT delivered_to INTO mismatch FROM @private@.idem_quarantine
+	WHERE consumer_id = c AND message_id = id AND fingerprint = delivered AND dismissed_at IS NULL FOR UPDATE;
+	IF NOT FOUND THEN
+		RETURN false;
+	ELSIF mismatch -> 'payload' IS NULL THEN
+		RAISE object_not_in_prerequisite_state USING MESSAGE = 'cannot adopt a mismatch that has no body',
+			HINT = 'Pass the corrected body to idem_correct(), replay the message, and dismiss the mismatch.';
+	END IF;
+
+	PERFORM @private@._idem_adopt_letter(c, id);
+	PERFORM @private@._idem_refuse_copies(c, id);
+	SELECT kind INTO open_kind FROM @private@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL FOR UPDATE;
+	IF NOT FOUND THEN
+		RAISE object_not_in_prerequisite_state USING
+			MESSAGE = 'cannot adopt a mismatch unless the first message is stored and open',
+			DETAIL = 'That message may have been processed.',
+			HINT = 'If it was dismissed, restore it first. Otherwise have the content sent under a new id, and dismiss the mismatch.';
+	ELSIF open_kind <> 'message' THEN
+		RAISE feature_not_supported USING
+			MESSAGE = 'cannot correct a two-phase attempt or a stream position',
+			DETAIL = 'Such a letter is never retried.',
+			HINT = 'Publish the corrected message instead.';
+	END IF;
+
+	PERFORM @private@._idem_replace_content(c, id, delivered, mismatch -> 'headers', NULL::jsonb,
+											@private@._idem_as_body(mismatch -> 'payload'));
+	PERFORM @private@._idem_replay_letter(c, id, NULL::timestamptz);
+	RETURN @private@._idem_dismiss_mismatch(c, id, delivered);
 END $$;

@@ -3,7 +3,7 @@
 --
 -- A row is in the first of these states that fits:
 --
---     earlier content   superseded > 0.  A later delivery has replaced it, and it has no schedule.
+--     earlier content   superseded > 0.  A correction has replaced it, and it has no schedule.
 --     settled           settled_at is set, and settled_as says how.
 --     leased            leased_until is set.  A try was taken and has not been reported.  Once
 --                       the lease has ended, it is retried at due_at, or parked if that is NULL.

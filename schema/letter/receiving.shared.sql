@@ -46,7 +46,7 @@ BEGIN
 	INTO letter FROM @private@.idem_letter
 	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL;
 
-	IF letter.has_content THEN
+	IF letter.has_content OR letter.fingerprint <> delivered THEN
 		IF letter.matches THEN
 			RETURN 'stored';
 		ELSIF delivered IS NULL AND nullif(current_setting('idem.ignore_content', true), '')::bool THEN
