@@ -51,6 +51,14 @@ BEGIN
 		RAISE object_not_in_prerequisite_state USING MESSAGE = format('consumer "%s" has unsent messages', consumer),
 			HINT = 'Wait until they are published, or delete them with idem_settle(), entry ''unsent'' and action ''discard''.';
 	END IF;
+	IF unfinished IS NOT TRUE AND (
+		EXISTS (SELECT FROM @schema@.idem_letter WHERE consumer_id = c.consumer_id AND settled_at IS NULL) OR
+		EXISTS (SELECT FROM @schema@.idem_quarantine WHERE consumer_id = c.consumer_id AND dismissed_at IS NULL))
+	THEN
+		RAISE object_not_in_prerequisite_state USING
+			MESSAGE = format('consumer "%s" has open stored messages or mismatches', consumer),
+			HINT = 'Let them be processed or settle them (see idem_backlog), or pass unfinished => true to dismiss them.';
+	END IF;
 	DELETE FROM @schema@.idem_stream WHERE consumer_id = c.consumer_id;
 	UPDATE @schema@.idem_quarantine SET dismissed_at = clock_timestamp()
 	WHERE consumer_id = c.consumer_id AND dismissed_at IS NULL;

@@ -40,7 +40,7 @@ CREATE FUNCTION idem_unsent_report(
 ) RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_unsent_report(text, uuid, int4, text, bool, interval) IS
-'advanced: ends a lease with a failure, and schedules the next try or parks the message; false if the try is no longer current';
+'advanced: ends a lease with a failure, and schedules the next try or parks the message; false if the try is no longer current, or was the schedule''s last';
 REVOKE ALL ON FUNCTION idem_unsent_report(text, uuid, int4, text, bool, interval) FROM PUBLIC;
 
 CREATE FUNCTION idem_sent(ids uuid[]) RETURNS int4

@@ -3,11 +3,11 @@
 -- The rules above idem_attention hold for these views too.
 
 CREATE OR REPLACE VIEW @schema@.idem_dead_letters AS
-SELECT message_id, c.name AS consumer, @schema@.idem_error_text(error) AS error,
+SELECT message_id, c.name AS consumer, CASE WHEN allowed THEN @schema@.idem_error_text(error) END AS error,
 	   CASE WHEN allowed THEN coalesce(payload, to_jsonb(encode(body, 'escape'))) END AS payload,
 	   first_at AS since, settled_at, state, failures, due_at,
 	   CASE WHEN allowed THEN body END AS body, CASE WHEN allowed THEN headers END AS headers,
-	   settled_as, coalesce(cause, @schema@.idem_cause(error)) AS cause,
+	   settled_as, CASE WHEN allowed THEN coalesce(cause, @schema@.idem_cause(error)) END AS cause,
 	   CASE WHEN allowed THEN @schema@.idem_body_text(body, payload) END AS body_text
 FROM (
 	SELECT consumer_id, message_id, error, cause, payload, first_at, settled_at, state,
@@ -40,8 +40,9 @@ COMMENT ON VIEW @schema@.idem_dead_letters IS
 CREATE OR REPLACE VIEW @schema@.idem_dismissals AS
 SELECT c.name AS consumer, l.settled_at AS dismissed_at,
 	   -- A line goes by the cause of its first letter.
-	   coalesce(min(l.cause) FILTER (WHERE NOT l.held),
-				min(coalesce(l.cause, @schema@.idem_cause(l.reason)))) AS cause, count(*) AS messages
+	   CASE WHEN @lists_payloads@ THEN coalesce(min(l.cause) FILTER (WHERE NOT l.held),
+												min(coalesce(l.cause, @schema@.idem_cause(l.reason)))) END AS cause,
+	   count(*) AS messages
 FROM @schema@.idem_letter l JOIN @schema@.idem_consumer c USING (consumer_id)
 WHERE l.settled_as = 'dismissed' AND l.superseded = 0
 GROUP BY c.name, l.settled_at;
