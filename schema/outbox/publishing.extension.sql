@@ -7,7 +7,7 @@ CREATE FUNCTION idem_unsent_ready(message_id anycompatible, consumer text,
 ) RETURNS SETOF record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE ROWS 1;
 COMMENT ON FUNCTION idem_unsent_ready(anycompatible, text) IS
-'advanced: the committed, unsent messages of a claim in order, up to the first that is parked or left to a relay; for a stream position, those of earlier positions come first';
+'advanced: the committed, unsent messages of a claim in order, up to the first that is parked, an effect, or left to a relay; for a stream position, those of earlier positions come first';
 REVOKE ALL ON FUNCTION idem_unsent_ready(anycompatible, text) FROM PUBLIC;
 
 CREATE FUNCTION idem_unsent_lease(
@@ -72,7 +72,7 @@ CREATE FUNCTION idem_unsent_take(
 ) RETURNS SETOF record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE ROWS 100;
 COMMENT ON FUNCTION idem_unsent_take(text, int4, interval, interval, int8) IS
-'advanced: takes a consumer''s due messages in the order of each claim or stream, and schedules their next try; commit, publish them, then call idem_sent() or idem_unsent_fail()';
+'advanced: takes a consumer''s due messages, but no effects, in the order of each claim or stream, and schedules their next try; commit, publish them, then call idem_sent() or idem_unsent_fail()';
 REVOKE ALL ON FUNCTION idem_unsent_take(text, int4, interval, interval, int8) FROM PUBLIC;
 
 CREATE FUNCTION idem_unsent_fail(id uuid, reason text, retry bool DEFAULT true) RETURNS bool

@@ -11,7 +11,8 @@ DECLARE
 	c int := (@schema@._idem_get_consumer(consumer)).consumer_id;
 BEGIN
 	PERFORM FROM @schema@.idem_outbox
-	WHERE message_id = claim_id AND consumer_id + 0 = c AND ordering_key IS NULL AND due_at IS NOT NULL;
+	WHERE message_id = claim_id AND consumer_id + 0 = c AND ordering_key IS NULL
+	  AND (due_at IS NOT NULL OR @schema@._idem_is_withheld(headers));
 	IF FOUND OR claim_id ~ '@[0-9]+$' THEN
 		RETURN QUERY SELECT * FROM @schema@._idem_ready(c, claim_id) u
 		WHERE NOT (SELECT @schema@._idem_stored_here(o.xmin, o.stored_at) FROM @schema@.idem_outbox o WHERE o.id = u.id) IS TRUE;

@@ -308,6 +308,11 @@ BEGIN
 	PERFORM @private@._idem_unhold(to_wake, false);
 END $$;
 
+-- Whether idem_unsent_ready() stops at a message.  Its caller would publish an effect instead of
+-- performing it, unless that is a runner.  A runner asks with a setting, which 2.0 ignores.
+CREATE OR REPLACE FUNCTION @private@._idem_is_withheld(headers jsonb) RETURNS bool LANGUAGE sql STABLE
+RETURN @private@._idem_is_effect(headers) AND current_setting('idem.effects', true) IS DISTINCT FROM 'on';
+
 -- idem_unsent_ready(): a claim's messages, after those of its stream's earlier positions.
 CREATE OR REPLACE FUNCTION @private@._idem_ready(c int, claim text)
 RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id text,
@@ -325,7 +330,7 @@ BEGIN
 			EXIT WHEN m.stream_position >= part[2]::numeric;
 			size := @private@._idem_outgoing_bytes(m.body, m.headers);
 			IF @private@._idem_blocks(m) OR earlier = 100 OR bytes > @private@._idem_max_batch_bytes() OR
-			   @private@._idem_is_unreadable(size) THEN
+			   @private@._idem_is_unreadable(size) OR @private@._idem_is_withheld(m.headers) THEN
 				RETURN;
 			END IF;
 			RETURN QUERY SELECT m.id, m.destination, m.body, m.headers, m.message_id::text, m.stored_at;
@@ -338,6 +343,7 @@ BEGIN
 	-- a sweeper that has taken them.  Otherwise one that cannot be published would keep
 	-- the incoming message from being acknowledged.  One that a relay has leased stays with the relays.
 	FOR m IN SELECT * FROM @private@._idem_front(c, NULL::text, NULL::text, claim, NULL::int) LOOP
+		EXIT WHEN @private@._idem_is_withheld(m.headers);
 		EXIT WHEN m.parked OR (m.leased_until IS NOT NULL AND m.tries IS NOT NULL);
 		-- Another handler has renewed try 0, or has reported a time for the next try.
 		EXIT WHEN m.leased_until IS NOT NULL AND m.delay IS NULL AND @private@._idem_blocks(m);

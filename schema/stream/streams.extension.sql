@@ -28,7 +28,7 @@ CREATE FUNCTION idem_claim_position(
 ) RETURNS idem_outcome
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_claim_position(text, int8, text, int8, interval) IS
-'advanced: claims a position of an ordered stream in the transaction that does the work: claimed above the stored position, otherwise duplicate. after: the position that the caller saw before this one; out_of_order unless the stream has reached it. max_wait and errors: as idem_claim()';
+'advanced: claims a position of an ordered stream in the transaction that does the work: claimed above the stored position, otherwise duplicate. after: the position that the caller saw before this one; out_of_order unless the stream has reached it. Without it, a stream begins at 0 and has no gaps. max_wait and errors: as idem_claim()';
 REVOKE ALL ON FUNCTION idem_claim_position(text, int8, text, int8, interval) FROM PUBLIC;
 
 CREATE FUNCTION idem_claim_position_strict(

@@ -52,6 +52,17 @@ put_message(FunctionCallInfo fcinfo, Relation table, HeapTuple row)
 				 isnull);
 }
 
+/* As _idem_is_withheld(): whether this is an effect, and the caller is no runner. */
+static bool
+is_withheld(Relation table, HeapTuple row)
+{
+	const char *wanted = GetConfigOption("idem.effects", true, false);
+	bool		isnull;
+	Datum		headers = heap_getattr(row, OUTBOX_HEADERS + 1, RelationGetDescr(table), &isnull);
+
+	return !isnull && (wanted == NULL || strcmp(wanted, "on") != 0) && idem_marks_effect(DatumGetJsonbP(headers));
+}
+
 /* Whether other messages may come before a claim's, or one of them may be parked. */
 static bool
 needs_query(Relation table, const IdemKey *key, List *rows)
@@ -101,6 +112,8 @@ idem_unsent_ready(PG_FUNCTION_ARGS)
 		}
 		foreach(lc, rows)
 		{
+			if (is_withheld(table, lfirst(lc)))
+				break;
 			if (!idem_outbox_stored_here(table, lfirst(lc)))
 				put_message(fcinfo, table, lfirst(lc));
 		}

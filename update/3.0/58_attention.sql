@@ -2,6 +2,8 @@
 -- An effect has one entry and is retried while its window lasts, no ready-made action deletes
 -- a message, an open stored message is not "completed", and errors are as secret as bodies.
 --
+-- @lock _idem_failing_consumers
+-- @lock _idem_senders
 -- @lock idem_attention
 -- @lock idem_backlog
 -- @lock idem_causes
