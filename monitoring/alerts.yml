@@ -14,7 +14,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} messages of {{ $labels.consumer }} need attention: {{ $labels.reason }}"
-          description: "SELECT * FROM idem_attention WHERE consumer = '{{ $labels.consumer }}' ORDER BY since; the resolve column has the statement that settles each entry."
+          description: "SELECT * FROM idem_attention WHERE consumer = '{{ $labels.consumer }}' ORDER BY since; the resolve column has the actions that can settle each entry."
 
       # The metric appears after five minutes of failures, so this fires after ten.
       - alert: IdemInboxFailuresGrowing
@@ -23,7 +23,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} messages of {{ $labels.consumer }} keep failing to be {{ if eq $labels.entry \"unsent\" }}published{{ else }}processed{{ end }}"
-          description: "The messages are stored, so the broker's queue may be empty. SELECT * FROM idem_failing_consumers; shows the commonest cause."
+          description: "The messages are stored, so the broker's queue may be empty. SELECT * FROM idem_failing_consumers; shows an operator the commonest cause."
 
       # This covers a failed outgoing message too, so the next alert can fire for the same message.
       - alert: IdemInboxRetriesStalled
@@ -79,8 +79,9 @@ groups:
       # The portable edition has only the health check.
       - alert: IdemInboxNotMaintained
         expr: >-
-          time() - max by (server, datname) (idem_inbox_maintenance_last_timestamp_seconds)
+          (time() - max by (server, datname) (idem_inbox_maintenance_last_timestamp_seconds)
             > 10 * max by (server, datname) (idem_inbox_maintenance_interval_seconds)
+            unless on (server, datname) idem_inbox_health_status{check_name="maintenance"} == 0)
           or (max by (server, datname) (idem_inbox_health_status{check_name="maintenance"}) > 0
             unless on (server, datname) idem_inbox_maintenance_last_timestamp_seconds)
         for: 1h

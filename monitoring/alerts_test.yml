@@ -16,11 +16,11 @@ tests:
           - exp_labels: {severity: warning, server: a, datname: d, consumer: mail, entry: letter}
             exp_annotations:
               summary: "1000 messages of mail keep failing to be processed"
-              description: "The messages are stored, so the broker's queue may be empty. SELECT * FROM idem_failing_consumers; shows the commonest cause."
+              description: "The messages are stored, so the broker's queue may be empty. SELECT * FROM idem_failing_consumers; shows an operator the commonest cause."
           - exp_labels: {severity: warning, server: a, datname: d, consumer: ledger, entry: unsent}
             exp_annotations:
               summary: "40 messages of ledger keep failing to be published"
-              description: "The messages are stored, so the broker's queue may be empty. SELECT * FROM idem_failing_consumers; shows the commonest cause."
+              description: "The messages are stored, so the broker's queue may be empty. SELECT * FROM idem_failing_consumers; shows an operator the commonest cause."
       - {eval_time: 31m, alertname: IdemInboxFailuresGrowing}
 
   - interval: 1m
@@ -40,7 +40,7 @@ tests:
           - exp_labels: {severity: warning, server: a, datname: d, consumer: mail, reason: lease ran out}
             exp_annotations:
               summary: "2 messages of mail need attention: lease ran out"
-              description: "SELECT * FROM idem_attention WHERE consumer = 'mail' ORDER BY since; the resolve column has the statement that settles each entry."
+              description: "SELECT * FROM idem_attention WHERE consumer = 'mail' ORDER BY since; the resolve column has the actions that can settle each entry."
       - {eval_time: 19m, alertname: IdemInboxMessageFails}
       - eval_time: 26m
         alertname: IdemInboxMessageFails
@@ -178,7 +178,7 @@ tests:
           - exp_labels: {severity: warning, server: a, datname: d, consumer: mail, reason: unsent}
             exp_annotations:
               summary: "2 messages of mail need attention: unsent"
-              description: "SELECT * FROM idem_attention WHERE consumer = 'mail' ORDER BY since; the resolve column has the statement that settles each entry."
+              description: "SELECT * FROM idem_attention WHERE consumer = 'mail' ORDER BY since; the resolve column has the actions that can settle each entry."
       - {eval_time: 15m, alertname: IdemInboxRetriesStalled}
       - eval_time: 16m
         alertname: IdemInboxRetriesStalled
@@ -205,7 +205,7 @@ tests:
           - exp_labels: {severity: warning, server: a, datname: d, consumer: mail, reason: lease ran out}
             exp_annotations:
               summary: "1 messages of mail need attention: lease ran out"
-              description: "SELECT * FROM idem_attention WHERE consumer = 'mail' ORDER BY since; the resolve column has the statement that settles each entry."
+              description: "SELECT * FROM idem_attention WHERE consumer = 'mail' ORDER BY since; the resolve column has the actions that can settle each entry."
       - eval_time: 16m
         alertname: IdemInboxRetriesStalled
         exp_alerts:

@@ -75,7 +75,7 @@ SELECT count(*) FROM idem_record WHERE message_id = 'plain';
 SELECT idem_begin('p-' || i, 'mail'), i = 1 AND idem_abandon('p-' || i, 'mail') AS abandoned FROM generate_series(1, 2) i;
 CALL test.pack();
 SELECT * FROM idem_begin('p-1', 'mail');
-SELECT idem_abandon('p-1', 'mail'), idem_abandon('p-2', 'mail');
+SELECT idem_abandon('p-1', 'mail', 2), idem_abandon('p-2', 'mail');
 CALL test.pack();
 SELECT * FROM idem_begin('p-1', 'mail');
 SELECT * FROM idem_begin('p-2', 'mail');

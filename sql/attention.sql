@@ -111,18 +111,10 @@ SELECT idem_settle('r-2', 'mail', 'attempt 1', 'abandon');
 SELECT idem_settle('r-2', 'mail', 'attempt 1', 'abandon');
 SELECT idem_settle('r-1', 'mail', 'attempt 1', 'abandon');
 SELECT idem_begin('r-2', 'mail');
--- process the new content
-SELECT idem_claim('r-1', 'mail', '\x02');
-SELECT idem_settle('r-1', 'mail', 'mismatch 02', 'forget');
-RESET ROLE;
-SELECT count(*) FROM attention WHERE message_id = 'r-1';
-SET ROLE regress_idem_mailer_2;
-SELECT idem_claim('r-1', 'mail', '\x02');
 -- drop the other content
 SELECT idem_claim('r-1', 'mail', '\x03');
 SELECT idem_settle('r-1', 'mail', 'mismatch 03', 'dismiss');
 SELECT idem_settle('r-1', 'mail', 'mismatch 03', 'dismiss');
-SELECT idem_claim('r-1', 'mail', '\x02');
 -- whatever the attempt's lease
 SELECT idem_begin('r-3', 'mail', lease => '30 min');
 SELECT idem_settle('r-3', 'mail', 'attempt 1', 'complete');
@@ -206,7 +198,8 @@ SELECT idem_claim(name, 'mismatch of ' || name, '\x01'), idem_claim(name, 'misma
 SELECT reason, resolve FROM idem_attention WHERE message_id = 'plain' ORDER BY reason;
 SET search_path = pg_catalog;
 \pset tuples_only on
-SELECT resolve FROM "My inbox".idem_attention ORDER BY resolve COLLATE "C" \gexec
+SELECT replace(resolve, '''?''', CASE reason WHEN 'mismatch' THEN '''dismiss''' ELSE '''complete''' END)
+FROM "My inbox".idem_attention ORDER BY resolve COLLATE "C" \gexec
 \pset tuples_only off
 SET search_path = "My inbox", public;
 SELECT count(*) FROM idem_attention;
@@ -216,7 +209,7 @@ SELECT idem_begin('a-' || name, 'consumer of ' || name) FROM name;
 SELECT count(*) FROM idem_attention;
 SET search_path = pg_catalog;
 \pset tuples_only on
-SELECT replace(resolve, '''complete''); -- or ''abandon''', '''abandon''); -- or ''complete''')
+SELECT replace(resolve, '''?''', '''abandon''')
 FROM "My inbox".idem_attention ORDER BY resolve COLLATE "C" \gexec
 \pset tuples_only off
 RESET search_path;

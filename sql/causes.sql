@@ -98,7 +98,7 @@ SELECT idem_settle_cause('c', 'letter', 'code *', 'forget');
 SELECT idem_settle_cause('misspelled', 'letter', 'code *', 'replay');
 SELECT idem_settle_cause('c', 'letter', repeat('é', 5000), 'replay');
 
--- a monitor sees the groups, but no body, and changes nothing
+-- a monitor sees the counts, but no cause or body, and changes nothing
 CREATE ROLE regress_idem_watcher;
 SELECT idem_grant('regress_idem_watcher', 'monitor');
 SET ROLE regress_idem_watcher;

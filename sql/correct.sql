@@ -52,7 +52,7 @@ SELECT idem_reset();
 SELECT idem_fail('m', 'c', 'bug', 'old', '{"h": 1}', '\x01', false);
 SELECT idem_correct('m', 'c', 'new', '{"h": 2}'), idem_settle('m', 'c', 'letter', 'replay');
 SELECT idem_claim('m', 'c', '\x01');
--- a copy that fails late undoes nothing, and other content still replaces it
+-- a copy that fails late undoes nothing, and other content is a mismatch
 SELECT idem_fail('m', 'c', 'bug', 'old', '{"h": 1}', '\x01', false), idem_fail('m', 'c', 'bug', 'new', '{"h": 1}');
 TABLE letters;
 SELECT idem_fail('m', 'c', 'bug', 'newer');

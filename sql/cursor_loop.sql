@@ -25,8 +25,8 @@ CALL drain($$SELECT idem_claim(id, 'c') FROM staged$$, rolls_back => true);
 CALL drain($$SELECT id FROM staged WHERE idem_claim_strict(id, 'c') = 'claimed'$$);
 CALL drain($$SELECT * FROM idem_claim_many('{1,2}'::int[], 'c')$$);
 CALL drain($$SELECT idem_claim_many('{1,2}'::int[], 'c')$$);
-CALL drain($$SELECT idem_claim_position('s', id, 'c') FROM staged$$);
-CALL drain($$SELECT * FROM idem_claim_positions('s', '{1,2}', 'c')$$);
+CALL drain($$SELECT idem_claim_position('s', id, 'c', after => -1) FROM staged$$);
+CALL drain($$SELECT * FROM idem_claim_positions('s', '{1,2}', 'c', after => -1)$$);
 DECLARE held CURSOR WITH HOLD FOR SELECT idem_claim(id, 'c') FROM staged;
 TABLE totals;
 

@@ -76,7 +76,7 @@ SELECT idem_dead('m-1', 'mail', 'no address', '"secret"');
 SELECT idem_dead('m-10', 'returns', 'not mine');
 \echo :LAST_ERROR_SQLSTATE
 RESET ROLE;
--- the payload is for those who may read the table
+-- the error and the payload are for those who may read the table
 SELECT error, payload FROM idem_attention WHERE consumer = 'mail';
 SET ROLE regress_idem_monitor;
 SELECT error, payload FROM idem_attention WHERE consumer = 'mail';

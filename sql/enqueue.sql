@@ -70,7 +70,7 @@ SELECT idem_reset();
 -- releasing a claim discards its keyed messages, and a stream's queue excludes them
 BEGIN;
 SELECT idem_claim('released', 'c'), idem_send('q', 'gone', keyed('a')) IS NOT NULL, idem_release('released', 'c');
-SELECT idem_claim_position('s', 1, 'c'), idem_send('q', 's1', keyed('a')) IS NOT NULL;
+SELECT idem_claim_position('s', 1, 'c', after => -1), idem_send('q', 's1', keyed('a')) IS NOT NULL;
 COMMIT;
 SELECT count(*) FROM idem_unsent_ready('s@2', 'c');
 SELECT sweep();

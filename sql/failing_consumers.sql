@@ -43,6 +43,7 @@ SET ROLE regress_idem_watcher;
 TABLE idem_failing_consumers;
 RESET ROLE;
 SELECT idem_grant('regress_idem_watcher', 'monitor');
+SELECT consumer, cause FROM idem_failing_consumers ORDER BY 1;
 SET ROLE regress_idem_watcher;
 SELECT consumer, cause FROM idem_failing_consumers ORDER BY 1;
 SET ROLE pg_monitor;

@@ -157,7 +157,7 @@ SELECT idem_takeover('t-3', 'billing');
 UPDATE ledger SET amount = 6;
 COMMIT;
 BEGIN;
-SELECT idem_complete('t-3', 'billing');
+SELECT idem_complete('t-3', 'billing', attempt => 2);
 UPDATE ledger SET amount = 7;
 COMMIT;
 BEGIN;

@@ -36,7 +36,7 @@ UPDATE idem_consumer SET lease = NULL WHERE name = 'mail.confirm';
 SELECT idem_takeover('b-0', 'mail.confirm');
 SELECT * FROM records;
 RESET idem_inbox.lease;
-SELECT idem_extend('b-0', 'mail.confirm', NULL) <= clock_timestamp();
+SELECT idem_extend('b-0', 'mail.confirm', NULL, 2) <= clock_timestamp();
 
 -- a redelivery while the lease runs, and after it
 SELECT idem_begin('l-1', 'mail.confirm', lease => '1 hour');
@@ -103,7 +103,7 @@ SELECT idem_takeover('t-2', 'mail.confirm', '1 hour');
 ROLLBACK;
 SELECT * FROM records WHERE message_id = 't-2';
 -- nothing to take over: completed, claimed in one transaction, no record
-SELECT idem_complete('t-2', 'mail.confirm');
+SELECT idem_complete('t-2', 'mail.confirm', attempt => 3);
 SELECT idem_takeover('t-2', 'mail.confirm') IS NULL AS completed;
 SELECT idem_claim('t-3', 'mail.confirm');
 SELECT idem_takeover('t-3', 'mail.confirm') IS NULL AS completed;
@@ -177,7 +177,7 @@ SELECT idem_takeover('a-2', 'mail.confirm', '1 hour');
 SELECT idem_abandon('a-2', 'mail.confirm', attempt => 2);
 SELECT idem_begin('a-2', 'mail.confirm');
 -- completed: too late
-SELECT idem_complete('a-2', 'mail.confirm');
+SELECT idem_complete('a-2', 'mail.confirm', attempt => 3);
 SELECT idem_abandon('a-2', 'mail.confirm');
 SELECT idem_begin('a-2', 'mail.confirm');
 -- no record, no consumer

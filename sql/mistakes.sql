@@ -1,5 +1,5 @@
 --
--- Mistakes that keep their released result, but warn
+-- Mistakes in ids and attempt numbers
 --
 CREATE EXTENSION idem_inbox;
 \set VERBOSITY terse
@@ -20,6 +20,7 @@ SELECT count(idem_begin(id, 'c', lease => '0')) FROM unnest('{first,named,positi
 SELECT min(idem_takeover(id, 'c')) FROM unnest('{named,positional,resolved}'::text[]) id;
 SELECT idem_complete('first', 'c'), idem_complete('named', 'c', attempt => 2), idem_settle('resolved', 'c', 'attempt 2', 'complete');
 SELECT idem_complete('positional', 'c', '1');
+SELECT idem_complete('positional', 'c', '1', attempt => 2);
 SELECT idem_complete('positional', 'c');
 
 -- a one-transaction claim inherits an attempt number, but needs no fence

@@ -62,7 +62,7 @@ SELECT encode(body, 'escape'), ordering_key, due_at IS NOT NULL FROM idem_outbox
 SELECT encode(body, 'escape') FROM idem_unsent_take('billing');
 SELECT send_all();
 BEGIN;
-SELECT idem_claim_position('orders', 5, 'billing');
+SELECT idem_claim_position('orders', 5, 'billing', after => -1);
 SELECT idem_send('q', 'position', named('n'));
 SELECT idem_claim('mail@6', 'billing');
 SELECT idem_send('q', 'record', named('n'), 'mail@6', 'billing');

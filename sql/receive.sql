@@ -60,11 +60,10 @@ SELECT idem_release('released', 'c');
 ROLLBACK;
 SELECT idem_reset();
 
--- if other content runs in place of a failed message, that message is superseded, with no mismatch
+-- a copy runs in place of a failed message, unless it has other content
 SELECT idem_receive(id, 'c', 'Dune', fingerprint => 'Dune'), idem_fail(id, 'c', 'timeout', NULL)
-FROM unnest('{other,same,unknown,released}'::text[]) id;
+FROM unnest('{other,same,unknown}'::text[]) id;
 SELECT idem_claim('other', 'c', 'Emma'), idem_claim('same', 'c', 'Dune'), idem_claim('unknown', 'c');
-SELECT idem_claim('released', 'c', 'Emma'), idem_release('released', 'c');
 SELECT message_id, state, settled_as, body_text FROM idem_dead_letters ORDER BY 1;
 SELECT idem_reset();
 

@@ -41,13 +41,51 @@ SELECT idem_age('30 min');
 SELECT state, due_at, resolve FROM idem_attention WHERE message_id = 'effect:repeated';
 SELECT idem_reset();
 
--- a running repetition is no slow attempt, but the message has been unsent for long
+-- a running repetition is no slow attempt, but the effect has been unsent for long, in one entry
 SELECT fail('repeated', 'OSError: 503', 86340);
 SELECT idem_age('2 hours');
 SELECT idem_takeover('effect:repeated', 'c', '1 min');
 TABLE attempts;
 SELECT reason, state FROM idem_attention ORDER BY 1;
 SELECT detail FROM retries;
+SELECT idem_reset();
+
+-- an effect has one entry until its attempt is gone, and the other entry of its claim cannot delete it
+BEGIN;
+SELECT idem_claim('order', 'c');
+SELECT count(idem_send(key, '', jsonb_build_object('$idem_send', jsonb_build_object('idempotency_key', key, 'ordering_key', key))))
+FROM unnest('{unknown,refused}'::text[]) key;
+SELECT idem_complete();
+COMMIT;
+SELECT outcome FROM idem_begin('effect:unknown', 'c', lease => '0');
+SELECT idem_unsent_fail(id, destination, false) FROM idem_outbox;
+SELECT message_id, entry, error FROM idem_attention ORDER BY 2;
+SELECT idem_settle('order', 'c', 'unsent', 'dismiss');
+SELECT idem_settle('order', 'c', 'unsent', 'skip');
+SELECT idem_settle('order', 'c', 'unsent', 'skip');
+SELECT message_id, entry, (SELECT string_agg(destination, ' ') FROM idem_outbox) FROM idem_attention;
+SELECT idem_settle('effect:unknown', 'c', 'attempt 1', 'abandon');
+SELECT message_id, entry FROM idem_attention;
+SELECT idem_settle('order', 'c', 'unsent', 'skip');
+SELECT idem_reset();
+
+-- the schedule does not end within the window, and a report says when it has
+SELECT fail('window', 'OSError: 503', 86340), fail('no window', 'OSError: 503', NULL), idem_age('7 hours');
+CREATE VIEW outgoing AS SELECT headers #>> '{$idem_send,idempotency_key}' AS key, parked FROM idem_outbox ORDER BY 1;
+SELECT headers #>> '{$idem_send,idempotency_key}', idem_unsent_report('c', id, try, error)
+FROM idem_unsent_lease('c', effects => true) ORDER BY 1;
+TABLE outgoing;
+-- nor does a runner's crash end it there
+SELECT idem_age('1 hour');
+SELECT count(*) FROM idem_unsent_lease('c', effects => true);
+SELECT idem_age('1 hour');
+SELECT count(*) FROM idem_unsent_lease('c', effects => true);
+TABLE outgoing;
+-- a report that asks for parking is true, even after the schedule's end
+SELECT idem_age('7 hours');
+SELECT idem_unsent_report('c', id, try, 'the window has ended', false) FROM idem_unsent_lease('c', effects => true);
+TABLE outgoing;
+DROP VIEW outgoing;
 SELECT idem_reset();
 
 -- neither a refusal of an earlier attempt nor another consumer's error is this attempt's answer

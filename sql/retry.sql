@@ -97,7 +97,7 @@ SELECT idem_replay('c'), (SELECT count(*) FROM idem_attention WHERE reason = 'gi
 SELECT idem_fail('d', 'c', 'unfinished', 'x');
 SELECT idem_reset();
 
--- other content is kept, and a replay offers the newest
+-- other content is kept, and a replay offers the first
 SELECT idem_fail('m', 'c', 'no address', 'old', NULL, '\x01', false);
 SELECT idem_claim('m', 'c', '\x02'), idem_fail('m', 'c', 'mismatch', 'new', NULL, '\x02');
 SELECT idem_claim('m', 'c', '\x02'), idem_fail('m', 'c', 'mismatch', 'new', NULL, '\x02');
@@ -199,6 +199,7 @@ SELECT idem_age('10 s');
 SELECT count(*) FROM idem_retry_take('c', lease => '0');
 SELECT idem_fail(id, 'c', 'mismatch', '3 copies', NULL, fingerprint)
 FROM (VALUES ('with', '\x03'::bytea), ('without', NULL)) v(id, fingerprint), generate_series(1, 2);
+SELECT idem_settle(message_id, consumer, entry, 'adopt') FROM idem_attention WHERE reason = 'mismatch';
 SELECT idem_age('20 s');
 SELECT encode(body, 'escape') FROM idem_retry_take('c', lease => '0');
 -- one of the two fails, and the other claims
@@ -210,6 +211,7 @@ SELECT idem_reset();
 SELECT idem_fail('m', 'c', 'timeout', '2 copies', NULL, '\x02'), idem_age('10 s');
 SELECT count(*) FROM idem_retry_take('c', lease => '0');
 SELECT idem_claim('m', 'c', '\x03'), idem_fail('m', 'c', 'mismatch', '3 copies', NULL, '\x03');
+SELECT idem_settle('m', 'c', 'mismatch 03', 'adopt');
 SELECT idem_fail('m', 'c', 'timeout', NULL), idem_age('20 s');
 SELECT encode(body, 'escape') FROM idem_retry_take('c', lease => '0');
 SELECT idem_claim_retry('m', 'c'), idem_claim('m', 'c', '\x03');
@@ -219,7 +221,7 @@ SELECT idem_reset();
 -- nor if that try has released its claim, and the next one processes the correction
 SELECT idem_fail('m', 'c', 'timeout', '2 copies'), idem_age('1 min');
 SELECT count(*) FROM idem_retry_take('c');
-SELECT idem_fail('m', 'c', 'timeout', '3 copies');
+SELECT idem_correct('m', 'c', '3 copies');
 SELECT idem_claim_retry('m', 'c'), idem_release('m', 'c');
 SELECT idem_fail('m', 'c', 'timeout', NULL, '{"$idem_existing": true}'), idem_age('5 min');
 SELECT encode(body, 'escape') FROM idem_retry_take('c');

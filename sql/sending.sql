@@ -95,9 +95,9 @@ SELECT sweep(), idem_settle('dead', 'stock', 'letter', 'dismiss');
 
 -- stream positions
 BEGIN;
-SELECT idem_claim_position('orders', 1, 'stock');
+SELECT idem_claim_position('orders', 1, 'stock', after => -1);
 SELECT count(idem_send('first', ''));
-SELECT count(*) FROM idem_claim_positions('orders', '{1,2,3}', 'stock');
+SELECT count(*) FROM idem_claim_positions('orders', '{1,2,3}', 'stock', after => -1);
 SELECT count(idem_send('later', '', NULL, 'orders@' || i, 'stock')) FROM generate_series(2, 3) i;
 SELECT idem_dead_position('orders', 2, 'stock', 'poison');
 COMMIT;
@@ -234,7 +234,7 @@ ROLLBACK;
 
 CALL idem_unregister('stock', unfinished => true);
 CALL idem_unregister('mail');
-SELECT idem_settle('old', 'stock', 'unsent', 'dismiss');
+SELECT idem_settle('old', 'stock', 'unsent', 'discard');
 TABLE stored;
 CALL idem_unregister('stock');
 

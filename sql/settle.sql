@@ -15,11 +15,10 @@ SELECT idem_claim('m', 'c', '\x02'), idem_claim('m', 'c', '\x03'), idem_age('2 h
 SELECT resolve FROM idem_attention ORDER BY entry;
 SELECT idem_settle('m', 'c', 'mismatch 02', 'dismiss'), idem_settle('m', 'c', 'mismatch 02', 'dismiss');
 TABLE entries;
-SELECT idem_settle('m', 'c', 'mismatch 02', 'forget'), idem_claim('m', 'c');
-SELECT idem_settle('m', 'c', 'mismatch 03', 'forget'), idem_claim('m', 'c', '\x03');
+SELECT idem_settle('m', 'c', 'mismatch 03', 'dismiss'), idem_claim('m', 'c');
 SELECT idem_settle('m', 'c', 'letter', 'forget'), idem_settle('m', 'c', 'unsent', 'replay');
 TABLE entries;
-SELECT idem_settle('m', 'c', 'unsent', 'dismiss'), idem_settle('m', 'c', 'unsent', 'dismiss');
+SELECT idem_settle('m', 'c', 'unsent', 'discard'), idem_settle('m', 'c', 'unsent', 'dismiss');
 
 -- a replayed letter is processed once, by a retry or from the broker
 SELECT idem_dead(id, 'c', 'bug', '1') FROM unnest('{a,b,c,d}'::text[]) id;
@@ -57,6 +56,18 @@ SELECT idem_settle('f', 'c', NULL, 'dismiss');
 SELECT idem_settle('f', 'unknown', 'letter', 'dismiss');
 SELECT idem_settle('f', 'c', 'letter', 'forget'), idem_settle('s@0', 'c', 'letter', 'dismiss'), idem_begin('f', 'c', lease => '1 hour');
 TABLE entries;
+
+-- running the column resolve changes nothing, whatever the entry is
+SELECT idem_reset();
+SELECT idem_begin(id, 'c', lease => '0') FROM unnest('{effect:e,payment,refused}'::text[]) id;
+SELECT idem_dead_attempt('refused', 'c', 1, 'refused'), idem_dead_position('s', 0, 'c', 'poison'), idem_dead('bare', 'c', 'bug'),
+	   idem_fail('m', 'c', 'bug', 'x', NULL, '\x01', false), idem_claim('m', 'c', '\x02');
+BEGIN;
+SELECT idem_claim('sender', 'c'), idem_unsent_fail(idem_send('q', ''), 'refused', false);
+COMMIT;
+SELECT resolve FROM idem_attention ORDER BY message_id::text, entry \gexec
+TABLE entries;
+SELECT count(*) FROM idem_resolution;
 
 DROP VIEW entries;
 DROP EXTENSION idem_inbox;

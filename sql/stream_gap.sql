@@ -6,8 +6,19 @@ CREATE EXTENSION idem_inbox;
 \pset tuples_only on
 SELECT idem_register('c');
 
--- a new stream begins anywhere
+-- a new stream begins at 0, so that nothing overtakes a first message whose work has failed
 SELECT idem_claim_position('s', 3, 'c'), idem_complete();
+\set VERBOSITY sqlstate
+SELECT count(*), idem_complete() FROM idem_claim_positions('s', '{1,2}', 'c');
+SELECT idem_dead_position('s', 1, 'c', 'invalid');
+BEGIN ISOLATION LEVEL SERIALIZABLE;
+SELECT idem_claim_position('s', 1, 'c');
+ROLLBACK;
+\set VERBOSITY default
+SELECT idem_claim_position('from zero', 0, 'c'), idem_complete();
+
+-- the hint: -1 begins anywhere
+SELECT idem_claim_position('s', 3, 'c', after => -1), idem_complete();
 SELECT idem_claim_position('s', 4, 'c', after => NULL), idem_complete();
 
 -- the work for 5 fails, and no form lets 6 overtake it

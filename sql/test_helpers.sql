@@ -14,7 +14,7 @@ RESET ROLE;
 SELECT idem_grant('regress_idem_tester', 'test');
 
 SET ROLE regress_idem_tester;
-SELECT idem_claim('done', 'c', '\x01'), idem_claim_position('s', 7, 'c'), idem_dead('dead', 'c', 'poison');
+SELECT idem_claim('done', 'c', '\x01'), idem_claim_position('s', 7, 'c', after => -1), idem_dead('dead', 'c', 'poison');
 SELECT idem_begin('running', 'c'), idem_begin('given up', 'c'), idem_abandon('given up', 'c', 1);
 
 -- a lease runs out without waiting
@@ -58,7 +58,7 @@ RESET ROLE;
 SELECT count(*) FROM times;
 SELECT name, lease FROM idem_consumer;
 SET ROLE regress_idem_tester;
-SELECT idem_claim('done', 'c'), idem_begin('given up', 'c'), idem_claim_position('s', 1, 'c');
+SELECT idem_claim('done', 'c'), idem_begin('given up', 'c'), idem_claim_position('s', 1, 'c', after => -1);
 
 -- maintenance expires what has aged, except unfinished records
 DO $$
@@ -71,7 +71,7 @@ BEGIN
 	END LOOP;
 END
 $$;
-SELECT idem_claim('done', 'c'), (idem_begin('given up', 'c')).outcome, idem_claim_position('s', 1, 'c');
+SELECT idem_claim('done', 'c'), (idem_begin('given up', 'c')).outcome, idem_claim_position('s', 1, 'c', after => -1);
 RESET ROLE;
 
 DROP VIEW times;

@@ -29,8 +29,14 @@ SELECT destination FROM idem_unsent_lease('c');
 SELECT idem_forget('m', 'c');
 TABLE remaining;
 
--- dismiss deletes the untried ones too, and says so
+-- dismiss deletes nothing while one is untried
 SELECT refuse('m2');
+\set VERBOSITY default
+\set SHOW_CONTEXT never
+SELECT idem_settle('m', 'c', 'unsent', 'dismiss');
+\set VERBOSITY terse
+TABLE remaining;
+SELECT refuse('m3'), refuse('m4');
 SELECT idem_settle('m', 'c', 'unsent', 'dismiss');
 SELECT count(*) FROM idem_outbox;
 
@@ -109,7 +115,7 @@ SELECT idem_forget('effect:begun', 'c');
 SELECT outcome FROM idem_begin('effect:begun', 'c', lease => '1 hour');
 SELECT idem_replay('c');
 SELECT destination, headers -> '$idem_send' ? 'happened' FROM idem_outbox;
-SELECT idem_abandon('effect:begun', 'c');
+SELECT idem_abandon('effect:begun', 'c', 2);
 
 -- a key may be too long for an index entry, and the properties need not be an object
 TRUNCATE idem_outbox;

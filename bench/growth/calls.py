@@ -118,7 +118,7 @@ CALLS = [
         "SELECT idem_dead_attempt('m', :c, 1, 'failed', :json)",
         "SELECT idem_begin('m', :c)",
     ),
-    Call("idem_dead_position", JSON, "SELECT idem_dead_position('s', 1, :c, 'failed', :json)"),
+    Call("idem_dead_position", JSON, "SELECT idem_dead_position('s', 0, :c, 'failed', :json)"),
     Call("idem_fail", MESSAGES, FAIL),
     Call("idem_receive", MESSAGES, RECEIVE),
     Call(
@@ -172,13 +172,13 @@ CALLS = [
         "idem_claim_positions",
         LISTS,
         "SELECT outcome FROM idem_claim_positions('s', "
-        "ARRAY(SELECT generate_series(1::bigint, :count)), :c); SELECT idem_finish()",
+        "ARRAY(SELECT generate_series(0::bigint, :count - 1)), :c); SELECT idem_finish()",
     ),
     # A call for each message of one transaction.  With larger inputs, 1.16 would take too long.
     Call(
         "idem_claim_position, for each",
         (replace(IDS, parts=200),),
-        "SELECT count(idem_claim_position('s', i, :c)) FROM generate_series(1, :count) i; "
+        "SELECT count(idem_claim_position('s', i, :c)) FROM generate_series(0, :count - 1) i; "
         "SELECT idem_finish()",
     ),
     Call(

@@ -318,7 +318,8 @@ BEGIN
 	END IF;
 
 	PERFORM @private@._idem_adopt_letter(c, id);
-	PERFORM @private@._idem_refuse_copies(c, id);
+	-- This locks the record, and lets _idem_refuse_copies() give it the new fingerprint.
+	PERFORM @private@._idem_change_mark(c, id, 'forget');
 	SELECT kind INTO open_kind FROM @private@.idem_letter
 	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL FOR UPDATE;
 	IF NOT FOUND THEN
@@ -335,6 +336,7 @@ BEGIN
 
 	PERFORM @private@._idem_replace_content(c, id, delivered, mismatch -> 'headers', NULL::jsonb,
 											@private@._idem_as_body(mismatch -> 'payload'));
+	PERFORM @private@._idem_refuse_copies(c, id);
 	PERFORM @private@._idem_replay_letter(c, id, NULL::timestamptz);
 	RETURN @private@._idem_dismiss_mismatch(c, id, delivered);
 END $$;

@@ -17,3 +17,6 @@ CREATE FUNCTION idem_inbox_private._idem_try_lock_record(c int4, id text) RETURN
 
 CREATE FUNCTION idem_inbox_private._idem_is_reopened(c int4, id text) RETURNS bool
 	AS 'MODULE_PATHNAME', 'idem_is_reopened' LANGUAGE C VOLATILE STRICT PARALLEL UNSAFE;
+
+CREATE FUNCTION idem_inbox_private._idem_is_unfinished(c int4, id text) RETURNS bool
+	AS 'MODULE_PATHNAME', 'idem_is_unfinished' LANGUAGE C VOLATILE STRICT PARALLEL UNSAFE;

@@ -67,3 +67,10 @@ BEGIN
 	RETURN EXISTS (SELECT FROM @schema@.idem_record
 				   WHERE consumer_id = c AND message_id = id COLLATE "C" AND isfinite(completed_at) IS NOT TRUE);
 END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_is_unfinished(c int, id text) RETURNS bool
+LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN EXISTS (SELECT FROM @schema@.idem_record
+				   WHERE consumer_id = c AND message_id = id COLLATE "C" AND completed_at IS NULL);
+END $$;

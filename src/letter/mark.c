@@ -204,6 +204,17 @@ idem_is_reopened(PG_FUNCTION_ARGS)
 				   (record.isnull[IDEM_COMPLETED_AT] || IDEM_IS_ABANDONED(&record)));
 }
 
+/* _idem_is_unfinished(consumer_id int, message_id text) → bool */
+PG_FUNCTION_INFO_V1(idem_is_unfinished);
+Datum
+idem_is_unfinished(PG_FUNCTION_ARGS)
+{
+	IdemKey		key = key_arg(fcinfo);
+	IdemRecord	record;
+
+	PG_RETURN_BOOL(idem_find_any_record(&key, &record) && record.isnull[IDEM_COMPLETED_AT]);
+}
+
 /* Store a marked record that lets the next copy be claimed. */
 static bool
 insert_mark(const IdemKey *key, IdemLookup *lookup)

@@ -97,6 +97,6 @@ SELECT idem_pack();
 SELECT pg_temp.deliver(false);
 SELECT idem_pack();
 SELECT pg_temp.deliver(false);
-SELECT idem_claim_position('partition-' || :seed, 41, 'billing');
+SELECT idem_claim_position('partition-' || :seed, 41, 'billing', after => -1);
 SELECT idem_claim('sender' || :seed, 'billing'), idem_send('mail', 'x');
 CALL idem_unregister('leaving', unfinished => true);

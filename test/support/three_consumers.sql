@@ -6,7 +6,7 @@ DECLARE
 BEGIN
 	PERFORM idem_register(c, owner => 'app');
 	PERFORM idem_claim('done', c, 'a'), idem_complete(result => to_jsonb(c));
-	PERFORM idem_claim(1, c), idem_claim(md5('1')::uuid, c), idem_claim_position('stream', 5, c);
+	PERFORM idem_claim(1, c), idem_claim(md5('1')::uuid, c), idem_claim_position('stream', 5, c, after => -1);
 	PERFORM idem_begin('effect:begun', c, lease => '0');
 	PERFORM idem_claim('sender', c), idem_send('leased', body, NULL, 'sender', c);
 	COMMIT;

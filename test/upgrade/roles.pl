@@ -35,7 +35,8 @@ foreach my $database (qw(updated restored))
 {
 	is(as($node, 'watcher', $database, "SELECT detail $findings"), '', "$database: no role lacks anything");
 	like(dump_of($node, $database, '--role=backup'), qr/^COPY public\.idem_wakeup/m, "$database: the backup role can dump");
-	is(as($node, 'ops', $database, q{SELECT resolve FROM idem_attention \gexec}), 't', "$database: the operator can settle a letter");
+	is(as($node, 'ops', $database, q{SELECT replace(resolve, '?', 'replay') FROM idem_attention \gexec}),
+		't', "$database: the operator can settle a letter");
 }
 is(as($node, 'ops', 'updated', q{SELECT FROM idem_set_min_retention('30 days')}), '', 'the update lets an operator set the minimum retention');
 like(as($node, 'app', 'updated', 'SELECT idem_set_min_retention(NULL)'), qr/permission denied/, 'but not a consumer');

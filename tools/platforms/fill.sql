@@ -29,4 +29,4 @@ SELECT format($$SELECT idem_claim(id, 'bulk', idem_fingerprint(body)) FROM sent
 	   CASE WHEN part < 9 THEN $$CALL test.maintain('2 hours')$$ END
 FROM generate_series(0, 9) part \gexec
 
-SELECT idem_claim_position('é', 5000000000, 'stream');
+SELECT idem_claim_position('é', 5000000000, 'stream', after => -1);

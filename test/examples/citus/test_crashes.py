@@ -28,7 +28,7 @@ def deliveries(prefix):
 
     return [
         lambda inbox, handler: inbox.process(message("single"), handler),
-        lambda inbox, handler: inbox.process(Position(f"{prefix}/stream", 1, None), handler),
+        lambda inbox, handler: inbox.process(Position(f"{prefix}/stream", 0, None), handler),
         lambda inbox, handler: inbox.retry_due(handler),
         lambda inbox, handler: inbox.act(message("attempt"), lambda m: None, on_done=handler,
                                          was_done=lambda m: True, lease=600),

@@ -19,7 +19,8 @@ step abandon_1			{ SELECT idem_abandon('m-1', 'payment', attempt => 1); }
 session reconciler
 step takeover			{ SELECT idem_takeover('m-1', 'payment', '1 hour'); }
 step r_begin			{ BEGIN; }
-step abandon			{ SELECT idem_abandon('m-1', 'payment'); }
+step abandon			{ SELECT idem_abandon('m-1', 'payment', attempt => 2); }
+step abandon_first		{ SELECT idem_abandon('m-1', 'payment'); }
 step forget				{ SELECT idem_forget('m-1', 'payment'); }
 step r_commit			{ COMMIT; }
 step r_rollback			{ ROLLBACK; }
@@ -51,7 +52,7 @@ step record				{ SELECT state, attempt, result FROM idem_inbox WHERE message_id 
 # The first process does not pass for the third.
 permutation takeover abandon begin commit complete_1 extend_1 abandon_1 complete_3 record
 permutation takeover forget begin commit complete_1 extend_1 abandon_1 complete_3 record
-permutation abandon begin commit complete_1 record
+permutation abandon_first begin commit complete_1 record
 permutation takeover abandon complete_1 extend_1 abandon_1 commit record
 
 # Of two that begin at once one has the next number; the other waits for it as

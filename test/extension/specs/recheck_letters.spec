@@ -11,7 +11,7 @@ step begin			{ BEGIN; }
 step store			{ SELECT idem_receive('m', 'c', 'body'); }
 step park			{ SELECT idem_fail('m', 'c', 'down', 'body', retry => false); }
 step fail_no_body	{ SELECT idem_fail('m', 'c', 'down', NULL); }
-step park_position	{ SELECT idem_dead_position('s', 1, 'c', 'down'); }
+step park_position	{ SELECT idem_dead_position('s', 1, 'c', 'down', after => -1); }
 step process		{ SELECT idem_claim('m', 'c', 'a'); }
 step mismatch		{ SELECT idem_claim('m', 'c', 'b'); }
 step attempt		{ SELECT outcome FROM idem_begin('m', 'c'); }

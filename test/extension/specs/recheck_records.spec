@@ -20,7 +20,7 @@ step dismiss		{ SELECT idem_settle('m', 'c', 'letter', 'dismiss'); }
 step forget			{ SELECT idem_forget('m', 'c'); }
 step leave_attempt	{ SELECT outcome FROM idem_begin('m', 'c', lease => '0'); }
 step takeover		{ SELECT idem_takeover('m', 'c', '1 hour'); }
-step claim_1		{ SELECT idem_claim_position('s', 1, 'c'); }
+step claim_1		{ SELECT idem_claim_position('s', 1, 'c', after => -1); }
 step claim_2		{ SELECT idem_claim_position('s', 2, 'c'); }
 step lock_stream	{ SELECT stream FROM idem_stream FOR UPDATE; }
 step commit			{ COMMIT; }

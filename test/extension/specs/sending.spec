@@ -18,7 +18,7 @@ step one_begin			{ BEGIN; }
 step one_serializable	{ BEGIN ISOLATION LEVEL SERIALIZABLE; }
 step one_claim			{ SELECT idem_claim('c', 'stock'); }
 step one_address		{ SELECT idem_claim('a@b', 'stock'); }
-step one_position		{ SELECT idem_claim_position('s', 1, 'stock'); }
+step one_position		{ SELECT idem_claim_position('s', 1, 'stock', after => -1); }
 step one_sent_all		{ SELECT idem_sent(ARRAY(SELECT id FROM idem_outbox)); }
 step one_send			{ SELECT count(idem_send('c1', '')); }
 step one_named			{ SELECT idem_send('c1', '', jsonb_build_object('$idem_send', jsonb_build_object('id_name', 'n'))); }

@@ -8,19 +8,19 @@ setup
 
 session one
 setup				{ BEGIN; }
-step one_5			{ SELECT idem_claim_position('s', 5, 'c'); }
+step one_5			{ SELECT idem_claim_position('s', 5, 'c', after => -1); }
 step one_lock		{ SELECT stream FROM idem_stream FOR UPDATE; }
 step one_commit		{ COMMIT; }
 step one_rollback	{ ROLLBACK; }
 
 session two
-step two_4			{ SELECT idem_claim_position('s', 4, 'c'); }
-step two_5			{ SELECT idem_claim_position('s', 5, 'c'); }
+step two_4			{ SELECT idem_claim_position('s', 4, 'c', after => -1); }
+step two_5			{ SELECT idem_claim_position('s', 5, 'c', after => -1); }
 step two_6			{ SELECT idem_claim_position('s', 6, 'c', after => 5); }
-step two_batch		{ SELECT * FROM idem_claim_positions('s', ARRAY[5, 6], 'c'); }
-step two_try		{ SELECT idem_claim_position('s', 5, 'c', max_wait => '0'); }
-step two_strict		{ SELECT idem_claim_position_strict('s', 5, 'c', max_wait => '10 ms'); }
-step two_other		{ SELECT idem_claim_position('other', 5, 'c'); }
+step two_batch		{ SELECT * FROM idem_claim_positions('s', ARRAY[5, 6], 'c', after => -1); }
+step two_try		{ SELECT idem_claim_position('s', 5, 'c', max_wait => '0', after => -1); }
+step two_strict		{ SELECT idem_claim_position_strict('s', 5, 'c', max_wait => '10 ms', after => -1); }
+step two_other		{ SELECT idem_claim_position('other', 5, 'c', after => -1); }
 step two_position	{ SELECT idem_position('s', 'c'); }
 step two_rewind		{ SELECT idem_rewind('s', 5, 'c'); }
 step two_unregister	{ CALL idem_unregister('c'); }

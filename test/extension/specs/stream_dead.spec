@@ -6,7 +6,7 @@ setup
 	CALL test.empty_inbox();
 	DO $$ BEGIN
 		PERFORM idem_register('c');
-		PERFORM idem_dead_position('s', 1, 'c', 'first');
+		PERFORM idem_dead_position('s', 1, 'c', 'first', after => -1);
 		PERFORM idem_settle('s@1', 'c', 'letter', 'dismiss');
 		PERFORM idem_rewind('s', 1, 'c');
 	END $$;
@@ -17,7 +17,7 @@ step restore	{ BEGIN; SELECT idem_settle('s@1', 'c', 'letter', 'restore'); }
 step commit		{ COMMIT; }
 
 session consumer
-step dead		{ SELECT idem_dead_position('s', 1, 'c', 'second'); }
+step dead		{ SELECT idem_dead_position('s', 1, 'c', 'second', after => -1); }
 step state		{ SELECT idem_position('s', 'c'), error, deliveries FROM idem_attention; }
 
 permutation restore dead commit state dead state

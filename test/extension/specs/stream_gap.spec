@@ -4,7 +4,7 @@ setup		{ CALL test.empty_inbox(); SELECT idem_register('c'); }
 
 session one
 step earlier	{ SELECT idem_import_position('s', 4, 'c'); }
-step claim_5	{ BEGIN; SELECT idem_claim_position('s', 5, 'c'), idem_complete(); }
+step claim_5	{ BEGIN; SELECT idem_claim_position('s', 5, 'c', after => -1), idem_complete(); }
 step commit		{ COMMIT; }
 step rollback	{ ROLLBACK; }
 

@@ -15,7 +15,7 @@ teardown
 
 session one
 step earlier		{ SELECT idem_claim_position('s', 0, 'c'); }
-step create_order	{ BEGIN; SELECT idem_claim_position('s', 1, 'c'); INSERT INTO orders VALUES ('created'); }
+step create_order	{ BEGIN; SELECT idem_claim_position('s', 1, 'c', after => -1); INSERT INTO orders VALUES ('created'); }
 step one_commit		{ COMMIT; }
 step one_rollback	{ ROLLBACK; }
 

@@ -237,7 +237,7 @@ is( $old->safe_psql(
 	SELECT "In box".idem_claim('fresh plain', 'mail.confirm');
 	SELECT state FROM "In box".idem_status('fresh half', 'mail.confirm');
 	SELECT state FROM "In box".idem_inbox WHERE message_id::text = 'fresh half';
-	SELECT resolve FROM "In box".idem_attention
+	SELECT replace(resolve, '?', 'complete') FROM "In box".idem_attention
 	WHERE message_id::text = 'fresh half' \gexec
 	SELECT state FROM "In box".idem_status('fresh half', 'mail.confirm');
 	ROLLBACK}),

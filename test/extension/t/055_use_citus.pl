@@ -121,7 +121,7 @@ foreach my $edition ('extension', 'portable')
 
 	is(joins($_), 1, "two phases for: $_")
 	  foreach "SELECT idem_claim('m', 'c')", "SELECT idem_claim('w', 'c', max_wait => '1 s')",
-	  "SELECT idem_claim_many(ARRAY['a', 'b'], 'c')", "SELECT idem_claim_position('s', 1, 'c')",
+	  "SELECT idem_claim_many(ARRAY['a', 'b'], 'c')", "SELECT idem_claim_position('s', 1, 'c', after => -1)",
 	  "SELECT idem_claim_position('s', 2, 'c')", "SELECT idem_claim_positions('s', '{3, 4}', 'c')",
 	  "SELECT idem_begin('t', 'c')", "SELECT idem_complete('t', 'c', attempt => 1)",
 	  "SELECT idem_receive('r', 'c', 'x')", "SELECT idem_claim_retry('r', 'c')",

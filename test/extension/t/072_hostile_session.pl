@@ -242,7 +242,7 @@ foreach my $id (@ids)
 }
 my $proposals = $node->safe_psql(
 	'postgres', q{
-	SELECT resolve FROM idem_attention WHERE message_id::text !~ 'forged' ORDER BY message_id});
+	SELECT replace(resolve, '''?''', '''complete''') FROM idem_attention WHERE message_id::text !~ 'forged' ORDER BY message_id});
 is($node->safe_psql('postgres', $proposals),
 	join("\n", ('t') x @ids), 'what is proposed does what it says');
 is( $node->safe_psql(

@@ -42,7 +42,7 @@ SQL
 
 query(<<'SQL');
 SELECT idem_register('c');
-SELECT idem_claim_positions('s', '{1,2,3}', 'c');
+SELECT idem_claim_positions('s', '{1,2,3}', 'c', after => -1);
 SELECT idem_claim_positions('s', '{2,3,4}', 'c');
 BEGIN; SELECT idem_claim_position('s', 5, 'c', 4); ROLLBACK;
 SELECT idem_claim_positions('s', '{6,7,8}', 'c', 5);
@@ -66,7 +66,7 @@ BEGIN
 	FOR stream IN 1 .. 10 LOOP
 		FOR n IN 1 .. 200 LOOP
 			LOOP
-				outcome := idem_claim_position(stream::text, n, 'c', nullif(n - 1, 0), max_wait);
+				outcome := idem_claim_position(stream::text, n, 'c', CASE n WHEN 1 THEN -1 ELSE n - 1 END, max_wait);
 				ASSERT outcome <> 'out_of_order';
 				INSERT INTO work (stream, n) SELECT stream, n WHERE outcome = 'claimed';
 				EXIT WHEN outcome <> 'busy' AND random() > 0.1;

@@ -16,7 +16,7 @@ my $node = IdemTest::new_node('main', conf => ['shared_buffers = 128MB']);
 my ($claimed, $bytes) = split /\n/, $node->safe_psql('postgres', <<"SQL");
 BEGIN;
 SELECT count(*) FROM generate_series(1, $streams) i
-WHERE idem_claim_position('order-' || i, i % 3, 'c') = 'claimed';
+WHERE idem_claim_position('order-' || i, i % 3, 'c', after => -1) = 'claimed';
 SELECT sum(total_bytes) FROM pg_backend_memory_contexts;
 COMMIT;
 SQL

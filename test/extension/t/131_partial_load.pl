@@ -125,7 +125,7 @@ target(migrated('other'));
 is($session->query_safe(deliver('other')), 'claimed', 'a session is open');
 target(all_but($dump));
 is($session->query_safe(deliver('other')), '55000', 'it is refused after the load');
-target(q{SELECT idem_claim_position('s', 1, 'other')});
+target(q{SELECT idem_claim_position('s', 1, 'other', after => -1)});
 like($errors, qr/consumer "other" shares its id 1 with the records of consumer "c".*HINT: .*SELECT public\.idem_accept_load/s,
 	'the error says why');
 like(target(pass_days_sql(), 'SELECT max(paused) FROM idem_generation'), qr/shares its id 1/, 'maintenance pauses');

@@ -64,10 +64,10 @@ my @pauses = slurp_file($subscriber->logfile) =~ /maintenance is paused in datab
 is(scalar @pauses, 1, 'the pause was logged once');
 
 # A publication that lists only some tables is the operator's decision.
-my $calls = q{SELECT outcome($$idem_claim('m-1', 'd')$$), outcome($$idem_claim_position('s', 1, 'd')$$)};
+my $calls = q{SELECT outcome($$idem_claim('m-1', 'd')$$), outcome($$idem_claim_position('s', 1, 'd', after => -1)$$)};
 my $health = q{SELECT status, detail FROM idem_health() WHERE "check" = 'ring'};
 $publisher->safe_psql('postgres', q{
-	SELECT idem_claim_position('s', 1, 'd');
+	SELECT idem_claim_position('s', 1, 'd', after => -1);
 	CREATE PUBLICATION part FOR TABLE idem_consumer});
 $subscriber->safe_psql('postgres', outcome_function() . empty_sql() . qq{
 	CREATE SUBSCRIPTION part CONNECTION '$connstr' PUBLICATION part});

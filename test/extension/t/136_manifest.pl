@@ -112,7 +112,7 @@ $session->query_safe('COMMIT');
 foreach my $lock ('REINDEX INDEX idem_consumer_pkey', 'ALTER INDEX idem_manifest_id SET TABLESPACE pg_default',
 	'LOCK idem_stream', 'LOCK idem_wakeup')
 {
-	sql($start, q{SELECT idem_claim_position('s', 1, 'e'); DELETE FROM idem_consumer WHERE name = 'e'; SELECT idem_age('30 days')});
+	sql($start, q{SELECT idem_claim_position('s', 1, 'e', after => -1); DELETE FROM idem_consumer WHERE name = 'e'; SELECT idem_age('30 days')});
 	$session->query_safe("BEGIN; $lock");
 	is(sql(q{SET lock_timeout = '1s';}, $maintain x 3, q{SELECT idem_seen('m', 'c')}), 'f', "records expire during $lock");
 	$session->query_safe('COMMIT');

@@ -92,10 +92,10 @@ is(owner_of('explicit'), 'tuesday', 'the owner argument overrides the setting');
 
 # Logical replication leaves the sequence behind, so a number can come up again.
 is(run_as('admin', <<'SQL'), "claimed\nclaimed", "a new consumer does not inherit a deleted one's positions");
-SELECT idem_claim_position('s', 1, 'deleted');
+SELECT idem_claim_position('s', 1, 'deleted', after => -1);
 DELETE FROM idem_consumer WHERE name = 'deleted'
 RETURNING setval('idem_consumer_consumer_id_seq', consumer_id, false) \gset
-SELECT idem_claim_position('s', 1, 'successor');
+SELECT idem_claim_position('s', 1, 'successor', after => -1);
 SQL
 
 # max_wait.  A claim that joined a lock queue would run into lock_timeout.

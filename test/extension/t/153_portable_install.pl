@@ -281,7 +281,7 @@ SELECT idem_register('long', retention => '90 days'), idem_register('renewing', 
 SELECT idem_claim('done', 'c'), idem_begin('unfinished', 'c'), idem_begin('late', 'c'),
 	   idem_begin('abandoned', 'c'), idem_settle('abandoned', 'c', 'attempt 1', 'abandon'), idem_dead('dead', 'c', 'why'),
 	   idem_import('imported', 'c', '2000-01-01'), idem_claim('long', 'long'), idem_claim('renewed', 'renewing'),
-	   idem_claim_position('s', 7, 'c');
+	   idem_claim_position('s', 7, 'c', after => -1);
 SQL
 pass_days(29);
 is(as('NONE', "SELECT idem_complete('late', 'c'); $sweep"),

@@ -70,7 +70,7 @@ is(answer($install), '', "and so does the packages' install()");
 is(answer("UPDATE idem_setting SET $_"), '', "SET $_")
   foreach "retention = '30 days'", "lease = '1 min'", "attention_after = '2 hours'", 'max_result = 100',
   'auto_register = false', "consumer_owner = 'app'", 'require_finish = false';
-is(answer("SELECT idem_claim('open', 'c'), idem_claim_position('s', 1, 'c')"), 'claimed|claimed', 'the guard is off');
+is(answer("SELECT idem_claim('open', 'c'), idem_claim_position('s', 1, 'c', after => -1)"), 'claimed|claimed', 'the guard is off');
 is(answer("UPDATE idem_setting SET require_finish = true; SELECT idem_claim('refused', 'c')"), '2D000', 'and on again');
 is(answer("SELECT idem_claim_position('s', 2, 'c')"), '2D000', 'also for streams');
 is(answer("UPDATE idem_setting SET require_finish = false; DELETE FROM idem_setting; SELECT idem_claim('refused', 'c')"),

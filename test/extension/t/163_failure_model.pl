@@ -37,7 +37,7 @@ foreach my $database (qw(postgres portable))
 # The run must have reached the rare states, or it shows little.
 my $answers = join "\n", map { $_->[1] } @steps;
 like($answers, $_, "the run has $_") foreach qr/overdue/, qr/parked/, qr/^\w\|t\|/m, qr/^\w\|f\|f/m,
-  qr/superseded/, qr/busy/, qr/out_of_order/, qr/^k\|\w\|t/m;
+  qr/mismatch/, qr/busy/, qr/out_of_order/, qr/^k\|\w\|t/m;
 
 # The query must notice a wrong state, or asserting it shows nothing.
 $node->safe_psql('postgres', q{SELECT idem_reset(), idem_receive('m', 'c', 'x')});

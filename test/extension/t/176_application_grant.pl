@@ -57,7 +57,7 @@ sub set_up
 
 	install($name, $script);
 	as($installer, q{SELECT idem_setup('{inventory}')});
-	as('shop', q{BEGIN; SELECT idem_claim('old', 'inventory'), idem_claim_position('s', 1, 'inventory'), idem_finish(); COMMIT});
+	as('shop', q{BEGIN; SELECT idem_claim('old', 'inventory'), idem_claim_position('s', 1, 'inventory', after => -1), idem_finish(); COMMIT});
 	return;
 }
 

@@ -1,6 +1,6 @@
 # Every remedy that idem_attention suggests is safe.  For each kind of entry, an operator runs its
-# statement, or one with an alternative action.  Then the retention passes, the operator runs
-# whatever is suggested by then, and the effects are counted.
+# statement with each action that it names.  Then the retention passes, the operator takes
+# the first action of whatever is listed by then, and the effects are counted.
 #
 # Tags: slow
 
@@ -40,8 +40,10 @@ my $application = q{
 		m record;
 	BEGIN
 		FOR m IN SELECT * FROM idem_take(c) LOOP
-			INSERT INTO effect SELECT c, 'work'
-			WHERE idem_deliver(m.message_id, c, m.body, origin => 'stored')::text LIKE '%claimed%';
+			IF idem_deliver(m.message_id, c, m.body, origin => 'stored') = 'claimed' THEN
+				INSERT INTO effect VALUES (c, encode(m.body, 'escape'));
+				PERFORM idem_done();
+			END IF;
 		END LOOP;
 		LOOP
 			SELECT * INTO m FROM idem_unsent_lease(c, 1, '0', effects => true);
@@ -119,19 +121,20 @@ my %kinds = (
 	'retrying effect' => attempt_of(q{'key', '0', true}),
 	'unmarked effect' => attempt_of(q{NULL, '0', false}),
 	'effect in progress for long' => attempt_of(q{'key', '1 day', false}),
-	'message of an unknown effect' => {
+	'message behind an unknown effect' => {
 		cause => qq{SELECT begin_charge(:c, 'key', '0', false); $charged},
 		entry => 'unsent',
-		actions => {
-			replay => { effects => 'charge event' },
-			skip => { effects => 'charge event' },
-			dismiss => { effects => 'charge' },
-		}
+		refused => 'skip',
+		actions => { replay => { effects => 'charge event' }, discard => { effects => 'charge' } }
 	},
 	'unsent' => {
 		cause => q{SELECT idem_unsent_fail(idem_enqueue(:c, 'event', ''), 'refused', retry => false)},
 		entry => 'unsent',
-		actions => { replay => { effects => 'event' }, dismiss => { effects => '' } }
+		actions => {
+			replay => { effects => 'event' },
+			(map { $_ => { effects => '' } } qw(skip discard)),
+			dismiss => { effects => '', is_unnamed => 1 },
+		}
 	},
 	'several unsent' => {
 		cause => q{
@@ -143,15 +146,17 @@ my %kinds = (
 		actions => {
 			replay => { effects => 'first second' },
 			skip => { effects => 'second' },
-			dismiss => { effects => '' },
+			discard => { effects => '' },
 		}
 	},
 	'mismatch' => {
-		cause => q{SELECT deliver(:c, 'first', '\x01'); SELECT deliver(:c, 'second', '\x02')},
+		cause => q{
+			SELECT idem_defer('m', :c, 'first', reason => 'bad', code => '22000');
+			SELECT idem_deliver('m', :c, 'second')},
 		entry => 'mismatch',
 		actions => {
-			dismiss => { after => q{SELECT deliver(:c, 'first', '\x01')}, effects => 'first' },
-			forget => { after => q{SELECT deliver(:c, 'second', '\x02')}, effects => 'first second' },
+			dismiss => { after => q{SELECT deliver(:c, 'copy')}, effects => 'first' },
+			adopt => { after => q{SELECT deliver(:c, 'copy')}, effects => 'second' },
 		}
 	},
 	'position' => {
@@ -236,10 +241,10 @@ foreach my $edition (qw(extension portable))
 	foreach my $case (@cases)
 	{
 		my $resolve = $suggested{"$case->{consumer} $case->{entry}"} // die "$case->{consumer} has no entry";
-		my ($call, $action, $comment) = $resolve =~ /^(.*, )'(\w+)'\); -- (.*)/;
+		my ($comment) = $resolve =~ /'\?'\); -- (.*)/;
 
-		$case->{named} = join ' ', sort $action, $comment =~ /'(\w+)'/g;
-		push @statements, $action eq $case->{action} ? $resolve : "$call'$case->{action}');";
+		$case->{named} = join ' ', sort grep { $_ ne ($case->{refused} // '') } $comment =~ /'(\w+)'/g;
+		push @statements, $resolve =~ s/\?/$case->{action}/r;
 		push @comments, $comment;
 	}
 	foreach my $kind (sort keys %kinds)
@@ -248,7 +253,7 @@ foreach my $edition (qw(extension portable))
 
 		is($named[0]{named}, join(' ', map { $_->{action} } @named), "$edition: each action for $kind is tried");
 	}
-	is(scalar(uniq @comments), $as->('NONE', q{SELECT regexp_count(pg_get_viewdef('idem_attention'), '\); -- ')}),
+	is(scalar(uniq @comments), $as->('NONE', q{SELECT regexp_count(pg_get_viewdef('idem_attention'), $$(THEN|ELSE) '{3}\w+''$$)}),
 		"$edition: each statement of the view is tried");
 	is($as->('ops', join "\n", @statements), join("\n", ('t') x @cases), "$edition: the operator may run them all");
 	is($as->('ops', q{SELECT count(*) FROM idem_attention WHERE consumer ~ ', done, ' AND error IS NOT NULL}),
@@ -260,7 +265,8 @@ foreach my $edition (qw(extension portable))
 	is($as->('ops', q{SELECT count(*) FROM idem_inbox WHERE state = 'completed' AND NOT dead_letter}),
 		0, "$edition: the records have expired");
 
-	$as->('ops', 'SELECT resolve FROM idem_attention ORDER BY consumer, entry \gexec');
+	$as->('ops', q{
+		SELECT replace(resolve, '?', substring(resolve FROM $$-- '(\w+)'$$)) FROM idem_attention ORDER BY consumer, entry \gexec});
 	$as_consumers->($run_due, @cases);
 
 	my %effects = map { split /\|/ } split /\n/,

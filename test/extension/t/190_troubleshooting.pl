@@ -218,7 +218,7 @@ sub test_without_body
 sub test_position_and_attempt
 {
 	app(q{
-		SELECT idem_dead_position('topic', 7, 'orders', 'no address');
+		SELECT idem_dead_position('topic', 7, 'orders', 'no address', after => -1);
 		SELECT idem_begin(id, 'orders') FROM unnest('{happened, lost}'::text[]) id;
 		SELECT idem_dead_attempt(id, 'orders', 1, 'no such card') FROM unnest('{happened, lost}'::text[]) id});
 	is(app('SELECT kind FROM idem_letter ORDER BY kind::text'), 'attempt attempt position', 'their kinds');

@@ -46,7 +46,7 @@ sql(q{
 		   idem_enqueue_text('c', 'events', 'x'), idem_enqueue_text('r', 'events', 'x');
 	SELECT idem_age('1 hour');
 	CREATE VIEW functions AS
-	SELECT oid, proname, pg_get_function_arguments(oid), pg_get_function_result(oid) FROM pg_proc WHERE proname ~ '^idem_';
+	SELECT oid, proname, pg_get_function_identity_arguments(oid), pg_get_function_result(oid) FROM pg_proc WHERE proname ~ '^idem_';
 	CREATE TABLE old_functions AS TABLE functions});
 my %sessions = map { $_ => $node->background_psql('postgres') } @names, 'update';
 
@@ -54,10 +54,12 @@ $sessions{$_}->query_safe("BEGIN; $consumers{$_}[0]") foreach @names;
 is( $sessions{update}->query_safe(qq{
 		BEGIN;
 		$update;
-		SELECT string_agg(DISTINCT relname, ' ') FROM pg_locks JOIN pg_class ON oid = relation
+		SELECT string_agg(DISTINCT relname, ' ' ORDER BY relname) FROM pg_locks JOIN pg_class ON oid = relation
 		WHERE pid = pg_backend_pid() AND relname ~ 'idem_'
 		  AND mode NOT IN ('AccessShareLock', 'RowExclusiveLock', 'ShareUpdateExclusiveLock')}),
-	'idem_causes idem_generation', 'the update runs beside open transactions');
+	'_idem_failing_consumers _idem_senders idem_attention idem_backlog idem_causes idem_dead_letters idem_dismissals '
+	  . 'idem_failing_consumers idem_inbox idem_keyed_letters idem_lines idem_ordering_keys',
+	'the update runs beside open transactions');
 is( sql(q{
 		SELECT idem_defer('meanwhile', 'c', 'x'), idem_deliver('also', 'new consumer', 'x'), idem_done(),
 			   idem_claim('too', 'c'), idem_complete('too', 'c'),
@@ -71,9 +73,9 @@ is(sql(q{SELECT idem_claim('new', 'c'), idem_claim_retry('failed', 'c'), count(*
 is(sql('TABLE old_functions EXCEPT TABLE functions'), '', 'every public function keeps its name, arguments and result');
 $_->quit foreach values %sessions;
 
-# While the update waits for a report or a maintenance step, it holds nothing, so that and a claim go on.
-foreach my $order ([ 'SELECT FROM idem_generation', 'ANALYZE idem_consumer' ], [ 'ANALYZE idem_consumer', 'SELECT FROM idem_generation' ],
-	[ 'SELECT idem_maintain()', 'SELECT FROM idem_generation' ])
+# While the update waits for a report, it holds nothing, so that report and a claim go on.
+foreach my $order ([ 'SELECT FROM idem_causes', 'SELECT FROM idem_inbox' ], [ 'SELECT FROM idem_inbox', 'SELECT FROM idem_attention' ],
+	[ 'ANALYZE idem_manifest', 'SELECT FROM idem_backlog' ])
 {
 	my ($first, $second) = @$order;
 

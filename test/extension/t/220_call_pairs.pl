@@ -54,9 +54,10 @@ my %operator_calls = (
 	(map { ("${_}_letter" => "SELECT idem_settle(\@, 'letter', '$_')") } qw(replay forget dismiss restore)),
 	(map { ("${_}_attempt" => "SELECT idem_settle(\@, 'attempt 1', '$_')") } qw(complete abandon)),
 	map { ("${_}_mismatch" => "SELECT idem_settle(\@, 'mismatch ' || encode(idem_fingerprint('v2'::bytea), 'hex'), '$_')") }
-	  qw(forget dismiss));
+	  qw(adopt dismiss));
 
-my %sql = (%consumer_calls, %operator_calls, lapse => q{SELECT idem_begin(@, lease => '0')});
+my %sql = (%consumer_calls, %operator_calls, lapse => q{SELECT idem_begin(@, lease => '0')},
+	park => q{SELECT idem_fail(@, 'down', NULL, retry => false)});
 
 # The calls that lead to each state.
 my %states = (
@@ -66,7 +67,9 @@ my %states = (
 	received => [qw(receive)],
 	failed => [qw(defer replay)],
 	taken => [qw(defer replay take)],
-	corrected => [qw(defer deliver_other replay)],
+	corrected => [qw(defer deliver_other adopt_mismatch)],
+	reused => [qw(receive deliver_other)],
+	parked => [qw(receive park)],
 	dismissed => [qw(defer dismiss_letter)],
 	lapsed => [qw(lapse)]);
 

@@ -54,7 +54,7 @@ sub race
 like(race('', "SELECT idem_register('new')", "SELECT idem_claim('m', 'new')"),
 	qr/permission denied for consumer/, 'a first claim is refused if another role registers the consumer first');
 
-foreach my $claim ("idem_claim('m', 'c', max_wait => '1 h')", "idem_claim_position('s', 1, 'c', max_wait => '1 h')")
+foreach my $claim ("idem_claim('m', 'c', max_wait => '1 h')", "idem_claim_position('s', 1, 'c', max_wait => '1 h', after => -1)")
 {
 	is(race('', "CALL idem_unregister('c'); SELECT idem_register('c', owner => 'app'), $claim", "SELECT $claim"),
 		'duplicate', "$claim follows a consumer that is registered anew");

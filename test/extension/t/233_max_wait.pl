@@ -21,9 +21,9 @@ my %calls = (
 	idem_claim_in_order => [ message => "idem_claim_in_order($message, key => 'k', <wait>) outcome" ],
 	idem_begin => [ message => "idem_begin($message, <wait>)" ],
 	idem_claim_retry => [ retry => "idem_claim_retry('m', <c>, <wait>) outcome" ],
-	idem_claim_position => [ position => "idem_claim_position('s', 5, <c>, <wait>) outcome" ],
-	idem_claim_position_strict => [ position => "idem_claim_position_strict('s', 5, <c>, <wait>) outcome" ],
-	idem_claim_positions => [ position => "idem_claim_positions('s', '{5}', <c>, <wait>)" ]);
+	idem_claim_position => [ position => "idem_claim_position('s', 5, <c>, -1, <wait>) outcome" ],
+	idem_claim_position_strict => [ position => "idem_claim_position_strict('s', 5, <c>, -1, <wait>) outcome" ],
+	idem_claim_positions => [ position => "idem_claim_positions('s', '{5}', <c>, -1, <wait>)" ]);
 my %strict_error = (busy => 'ID002', duplicate => 'ID001', in_progress => 'ID003');
 
 my $register = 'idem_register(<c>)';
@@ -31,7 +31,7 @@ my $claim = "idem_claim($message)";
 my $begin = "idem_begin($message, lease => '1 day')";
 my $store = "idem_fail('m', <c>, 'down', 'body', fingerprint => 'a')";
 my $retry = "idem_claim_retry('m', <c>)";
-my $advance = "idem_claim_position('s', 5, <c>)";
+my $advance = "idem_claim_position('s', 5, <c>, -1)";
 
 # The kind of call, what has committed before, what another transaction holds, and the
 # call's answers after that transaction's rollback and after its commit.
@@ -48,7 +48,7 @@ my @lock_waits = (
 	[ retry => [ $store, "idem_forget('m', <c>)" ], 'idem_replay(<c>)', 'claimed', 'claimed' ],
 	[ position => [], $register, 'claimed', 'claimed' ],
 	[ position => [$register], $advance, 'claimed', 'duplicate' ],
-	[ position => ["idem_claim_position('s', 4, <c>)"], $advance, 'claimed', 'duplicate' ]);
+	[ position => ["idem_claim_position('s', 4, <c>, after => -1)"], $advance, 'claimed', 'duplicate' ]);
 
 # The commit that a duplicate must see replicated.  A retry acknowledges nothing, so it does not wait for
 # one: if that commit is lost, the message is still stored.

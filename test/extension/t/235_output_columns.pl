@@ -58,7 +58,7 @@ my @scenes = (
 	[   q{
 		SELECT idem_begin('m', 'c'), idem_abandon('m', 'c');
 		SELECT idem_begin('m', 'c', 'print', '1 h');
-		SELECT idem_claim('done', 'c'), idem_claim_position('s', 7, 'c');
+		SELECT idem_claim('done', 'c'), idem_claim_position('s', 7, 'c', after => -1);
 		SELECT idem_age('3 h');},
 		row("idem_status('m', 'c')", %attempt),
 		row("idem_status('m', 'c')", %completed),
@@ -68,7 +68,7 @@ my @scenes = (
 		row("idem_takeover_next('c', 1, '5 h')",
 			message_id => 'm', attempt => 3, received_at => '-3 h', claimed_by => qr/"application_name": "shop"/),
 		row('idem_attention', %session, reason => 'lease ran out', message_id => 'm', consumer => 'c', since => '-3 h',
-			age => '3 h', attempt => 2, entry => 'attempt 2', resolve => qr/idem_settle\('m', 'c', 'attempt 2', 'complete'\)/),
+			age => '3 h', attempt => 2, entry => 'attempt 2', resolve => qr/idem_settle\('m', 'c', 'attempt 2', '\?'\)/),
 		row("idem_begin('new', 'c')", outcome => 'claimed', attempt => 1),
 		row("idem_claim_many(ARRAY['done'], 'c')", message_id => 'done', outcome => 'duplicate'),
 		row("idem_claim_positions('s', '{8}', 'c', 7)", stream_position => 8, outcome => 'claimed'),

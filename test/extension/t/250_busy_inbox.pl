@@ -42,7 +42,7 @@ sub claim_position
 {
 	my ($position) = @_;
 
-	return "SELECT idem_claim_position('s', $position, 'reader', max_wait => '10 ms')";
+	return "SELECT idem_claim_position('s', $position, 'reader', after => -1, max_wait => '10 ms')";
 }
 
 # This backlog exceeds SPARSE_MAX_ROWS and SPARSE_MIN_BLOCKS.

@@ -19,7 +19,7 @@ teardown
 session caller
 step as_owner		{ SET ROLE regress_idem_former; }
 step stop			{ SELECT FROM idem_test_stop_at('looked', 1); }
-step claim			{ SELECT idem_claim_position('s', 1, 'c'); }
+step claim			{ SELECT idem_claim_position('s', 1, 'c', after => -1); }
 step seen			{ SELECT idem_seen('00001', 'c'); }
 step forget_batches
 {
@@ -39,7 +39,7 @@ step lock_manifest	{ BEGIN; LOCK idem_manifest; }
 step lock_record	{ BEGIN; SELECT idem_forget('00001', 'c'); }
 step change			{ BEGIN; UPDATE idem_consumer SET lease = '1 hour'; }
 step give_away		{ SELECT FROM idem_register('c', owner => current_user); }
-step copy			{ SELECT idem_claim_position('s', 1, 'c'); }
+step copy			{ SELECT idem_claim_position('s', 1, 'c', after => -1); }
 step commit			{ COMMIT; }
 
 # idem_unregister() waits for this transaction between marking the consumer and deleting it.
