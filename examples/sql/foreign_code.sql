@@ -21,7 +21,7 @@ UNION ALL
 SELECT DISTINCT format('%s uses %s', pg_describe_object(classid, objid, objsubid), pg_describe_object(refclassid, refobjid, 0))
 FROM pg_depend
 WHERE (classid, objid) IN (
-    SELECT * FROM member WHERE classid = 'pg_class'::regclass UNION
+    SELECT * FROM member WHERE classid IN ('pg_class'::regclass, 'pg_type'::regclass) UNION
     SELECT classid, objid FROM pg_depend
     WHERE deptype IN ('a', 'i') AND (refclassid, refobjid) IN (TABLE member) AND classid <> 'pg_trigger'::regclass)
   AND refclassid IN ('pg_proc'::regclass, 'pg_operator'::regclass, 'pg_type'::regclass) AND (refclassid, refobjid) NOT IN (TABLE member)

@@ -21,7 +21,20 @@ typedef struct IdemHazard
 	const char *statement;		/* SQL that removes the hazard */
 } IdemHazard;
 
-extern const IdemHazard *idem_table_hazard(Oid table, Oid role, bool writes);
+/* What a call is about to use. */
+typedef enum IdemHazardScope
+{
+	/* One table: */
+	IDEM_SCOPE_READ,
+	IDEM_SCOPE_WRITE,
+	IDEM_SCOPE_WRITE_IN_SQL,	/* also through its private view */
+	/* The extension's members: */
+	IDEM_SCOPE_ROUTINES,		/* those that are not relations */
+	IDEM_SCOPE_MEMBERS,			/* all, for reading */
+	IDEM_SCOPE_ALL				/* all, for writing too, and with every hazard */
+} IdemHazardScope;
+
+extern const IdemHazard *idem_table_hazard(Oid table, Oid role, IdemHazardScope scope);
 extern const IdemHazard *idem_member_hazard(Oid role, bool with_relations);
 extern List *idem_all_hazards(Oid role);
 extern void idem_refuse_hazard(const IdemHazard *hazard);
