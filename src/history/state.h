@@ -59,6 +59,7 @@ typedef struct IdemState
 	int			packing_table;
 	BlockNumber packing_block;
 	FullTransactionId vacuum_after; /* deleted rows; invalid if none did */
+	TimestampTz shrunk_at;		/* see maintenance/shrink.c; 0 if never */
 	int64		due_in;			/* until the next step; negative if overdue */
 	IdemSummary summary;		/* only read */
 } IdemState;

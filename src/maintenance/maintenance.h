@@ -57,6 +57,10 @@ extern bool idem_protect_older_letters(void);
 /* retention.c */
 extern void idem_apply_retention(IdemStep *step);
 
+/* shrink.c */
+extern bool idem_shrink_is_due(const IdemState *state);
+extern IdemVacuumResult idem_vacuum_and_shrink(IdemState *state, List **vacuumed);
+
 /* step.c */
 extern IdemStepReport idem_maintain_step(IdemPhaseHook enter_phase);
 extern const char *idem_step_result_name(IdemStepResult result);
@@ -67,7 +71,9 @@ extern bool idem_trim_settled(const IdemState *state);
 
 /* vacuum.c */
 extern bool idem_vacuum_is_possible(const IdemState *state);
-extern IdemVacuumResult idem_vacuum_records(List **vacuumed);
+extern bool idem_is_used_by_others(Oid relid);
+extern bool idem_has_uncommitted_change(Oid relid);
+extern IdemVacuumResult idem_vacuum_records(BlockNumber truncate_above, List **vacuumed);
 extern void idem_vacuum_history(List **vacuumed);
 extern void idem_vacuum_state(List **vacuumed);
 extern bool idem_vacuum_drained(List **vacuumed);
