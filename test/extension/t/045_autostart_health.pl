@@ -48,10 +48,15 @@ sub follow
 deliver($node, 'shop');
 expires($node, 'shop', 'with two slots');
 
+# A message has come, but its launcher is gone.
+$node->safe_psql('shop', q{SELECT idem_set_retention('1 day')});
+deliver($node, 'shop');
 $node->restart;
 make_late();
 $node->safe_psql('shop', finding('launcher is not running', 'a missing launcher'));
 ok(launcher_pid($node), 'the hint starts it');
+$node->safe_psql('shop', q{SELECT idem_inbox_private._idem_store_retention('1 s')});
+expires($node, 'shop', 'under that launcher');
 
 # No slot for the launcher, and then none for its worker
 $node->restart;

@@ -79,6 +79,19 @@ my @activities = (
 		health => 'maintenance: .*audit log is full'
 	},
 	{
+		setup => q{CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+				   CREATE CONSTRAINT TRIGGER audit AFTER DELETE ON idem_record INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION audit()},
+		log => 'failed in database "shop": cannot fire deferred trigger',
+		health => 'maintenance: .*Trigger audit on table public.idem_record is deferred'
+	},
+	{
+		setup => q{CREATE TABLE audit ();
+				   CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO audit SELECT; RETURN NULL; END';
+				   CREATE TRIGGER audit AFTER DELETE ON idem_record FOR EACH ROW EXECUTE FUNCTION audit()},
+		log => 'failed in database "shop": relation "audit" does not exist',
+		health => 'maintenance: .*Trigger audit on table public.idem_record runs with the search path'
+	},
+	{
 		setup => 'ALTER TABLE idem_record REPLICA IDENTITY NOTHING; CREATE PUBLICATION everything FOR ALL TABLES',
 		log => 'failed in database "shop": .*replica identity',
 		health => 'publications: .*no replica identity'
