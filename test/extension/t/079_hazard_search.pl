@@ -166,7 +166,7 @@ sub test_whole_calls
 	foreach my $table (qw(idem_outbox idem_record))
 	{
 		plant($table);
-		like(errors(q{CALL idem_unregister('leaving')}), $refusal, "with a hazard on $table, idem_unregister() is refused");
+		like(errors(q{CALL idem_unregister('leaving', unfinished => true)}), $refusal, "with a hazard on $table, idem_unregister() is refused");
 		is(sql("$letters; SELECT idem_claim('$table', 'leaving')"), "1\nclaimed", 'and the consumer goes on, with its message');
 		sql(finding('hint'));
 	}
@@ -174,7 +174,7 @@ sub test_whole_calls
 	# The hazard appears while the call waits for an open claim.
 	my $caller = $node->background_psql('postgres', on_error_stop => 0);
 	$session->query_safe('BEGIN; SELECT pg_current_xact_id()');
-	$caller->query_until(qr/started/, "\\echo started\nCALL idem_unregister('leaving');\n");
+	$caller->query_until(qr/started/, "\\echo started\nCALL idem_unregister('leaving', unfinished => true);\n");
 	IdemTest::poll($node, q{SELECT NOT isfinite(created_at) FROM idem_consumer WHERE name = 'leaving'});
 	plant('idem_outbox');
 	$session->query_safe('COMMIT');
@@ -190,7 +190,7 @@ sub test_whole_calls
 		is(sql($letters), 1, 'and erases nothing');
 		sql(finding('hint'));
 	}
-	is(sql("CALL idem_unregister('leaving'); $letters"), 0, 'after the hint, the removal dismisses the message');
+	is(sql("CALL idem_unregister('leaving', unfinished => true); $letters"), 0, 'after the hint, the removal dismisses the message');
 
 	sql(q{SELECT idem_register('sender');} . q{SELECT idem_enqueue_text('sender', 'events', 'x', ordering_key => 'k');} x 2);
 	my $lease = q{SELECT id FROM idem_unsent_lease('sender')};
