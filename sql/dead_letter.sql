@@ -62,7 +62,7 @@ TABLE letters;
 SELECT (SELECT count(*) FROM idem_quarantine) + count(*) FROM idem_letter;
 
 -- removing the consumer settles the rest
-CALL idem_unregister('c');
+CALL idem_unregister('c', unfinished => true);
 TABLE letters;
 CALL pass(60);
 SELECT (SELECT count(*) FROM idem_quarantine) + count(*) FROM idem_letter;

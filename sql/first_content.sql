@@ -44,9 +44,9 @@ TABLE mismatches;
 SELECT received, parked FROM idem_backlog;
 -- with the first message's own JSON it parks that, and any other payload is kept too
 SELECT idem_dead('m', 'c', 'invalid', '{"n":1}');
-SELECT idem_forget('m', 'c'), idem_dead('m', 'c', 'invalid', '3');
-SELECT idem_forget('m', 'c'), idem_dead('m', 'c', 'invalid', '4');
+SELECT idem_dead('m', 'c', 'invalid', '3'), idem_dead('m', 'c', 'invalid', '4');
 TABLE contents;
+SELECT idem_claim('m', 'c', 'A'), idem_claim('m', 'c', 'C');
 SELECT idem_reset();
 
 -- a message that was parked with a payload gets its body from a copy that fails

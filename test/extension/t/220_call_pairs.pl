@@ -79,17 +79,8 @@ my %answer_if_skipped = (take => '', dismiss_cause => 0);
 # The races that equal neither order, as "EDITION STATE: FIRST SECOND" with the shell's braces.
 # Each of them must still occur.
 my %is_accepted = map { $_ => 1 } map { expand(s/^both/{extension,portable}/r) } (
-	# Listing a mismatch does not lock the record, and a claim does not wait for a mismatch.
-	# So the entry stays although its content is claimed; limits.md describes that.
-	'both corrected: {claim_other,dead} {retry,release}',
-	'both received: {claim,deliver}_other redeliver_other',
-	'both received: redeliver_other {claim,deliver}_other',
-
-	# Other content is compared with a record that is about to go.  It is listed or retried.
-	'both {corrected,failed,taken}: {release,forget,forget_letter,replay_letter} deliver_other',
-	'both corrected: release claim_other',
-	'both {corrected,mismatched}: forget_mismatch {claim,deliver}_other',
-	'both mismatched: forget_mismatch redeliver_other',
+	# Other content is compared with a record that is about to go.  It is listed as a mismatch.
+	'both {failed,taken}: forget_letter deliver_other',
 
 	# An erasure does not stop the consumers, so a new mismatch or letter can outlast it.
 	'both {corrected,dismissed,failed,mismatched,processed,taken}: erase {claim,deliver}_other',
