@@ -125,7 +125,7 @@ SELECT idem_reset(), store('k', 'a', 'b', 'c');
 SELECT idem_claim_in_order('x', 'c', 'k'), idem_claim_in_order('x', 'c', 'free'), work(), work();
 
 -- unregistering leaves no line and no note
-CALL idem_unregister('c');
+CALL idem_unregister('c', unfinished => true);
 SELECT count(*), (SELECT count(*) FROM idem_wakeup) FROM idem_letter WHERE settled_at IS NULL;
 
 DROP VIEW line, health;

@@ -68,7 +68,7 @@ BEGIN
 				RETURN;
 			END IF;
 		WHEN 'complete' THEN
-			IF NOT idem_complete(message, 'ledger.book') THEN
+			IF NOT idem_complete(message, 'ledger.book', attempt => (SELECT attempt FROM idem_status(message, 'ledger.book'))) THEN
 				RETURN;
 			END IF;
 			-- Completing a claim of this transaction leaves its record as it is.
@@ -78,7 +78,7 @@ BEGIN
 				RETURN;
 			END IF;
 		WHEN 'abandon' THEN
-			IF NOT idem_abandon(message, 'ledger.book') THEN
+			IF NOT idem_abandon(message, 'ledger.book', (SELECT attempt FROM idem_status(message, 'ledger.book'))) THEN
 				RETURN;
 			END IF;
 		WHEN 'forget' THEN
@@ -88,7 +88,7 @@ BEGIN
 	END CASE;
 	INSERT INTO event (message_id, what, earliest) VALUES (message, what, today);
 EXCEPTION
-	WHEN no_data_found THEN	-- nothing to complete
+	WHEN no_data_found OR object_not_in_prerequisite_state THEN	-- nothing to complete, or another attempt by now
 END
 $$;
 

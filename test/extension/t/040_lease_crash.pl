@@ -84,7 +84,7 @@ sub process
 	{
 		# it comes again when the lease has run out
 		$node->safe_psql('postgres',
-			qq{SELECT idem_extend('$id', 'mail.confirm', '0')});
+			qq{SELECT idem_extend('$id', 'mail.confirm', '0', attempt) FROM idem_status('$id', 'mail.confirm')});
 	}
 	elsif ($outcome eq 'needs_reconciliation')
 	{

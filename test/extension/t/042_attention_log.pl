@@ -82,7 +82,7 @@ is(logged(), 'left left', 'the next attempt is logged once');
 
 # Extended, it is not.
 is( $node->safe_psql(
-		'postgres', q{SELECT idem_extend('left', 'mail', '0') IS NOT NULL}),
+		'postgres', q{SELECT idem_extend('left', 'mail', '0', 2) IS NOT NULL}),
 	't', 'extended');
 wait_for_runs();
 is(logged(), 'left left', 'the same attempt is not logged again');

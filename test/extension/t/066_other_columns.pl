@@ -48,7 +48,7 @@ is( $session->query_safe(q{
 		SELECT (idem_status('b-1', 'new')).state, idem_claim('b-300', 'new'),
 			   (idem_begin('t-2', 'new')).outcome,
 			   (SELECT string_agg(message_id, ' ') FROM idem_takeover_next('new', 10)),
-			   idem_abandon('t-2', 'new')}),
+			   idem_abandon('t-2', 'new', 2)}),
 	'completed|duplicate|needs_reconciliation|t-2|t', 'but for what is kept longer');
 $session->quit;
 

@@ -124,7 +124,7 @@ foreach (qw(extension portable))
 	$_->quit foreach $reader, $eraser;
 
 	store('xenia-later', 'c');
-	as('ops', q{SELECT idem_abandon('raced', 'c'), idem_claim_position('xenia', 1, 'c', after => -1), idem_claim_position('s', 1, 'd', after => -1)});
+	as('ops', q{SELECT idem_abandon('raced', 'c', 2), idem_claim_position('xenia', 1, 'c', after => -1), idem_claim_position('s', 1, 'd', after => -1)});
 	is(as('ops', q{CALL idem_erase('c', '{xenia}'); SELECT stream FROM idem_streams ORDER BY 1}),
 		's xenia', 'erasing an id leaves a stream of that name');
 	is(as('ops', q{CALL idem_erase('c', everything => true); SELECT consumer, count(*) FROM idem_inbox GROUP BY 1; SELECT stream FROM idem_streams}),

@@ -32,7 +32,7 @@ step other_claim	{ SELECT idem_claim('m', 'c'); }
 step other_forget	{ SELECT idem_forget('m', 'c'); }
 step other_begin	{ SELECT * FROM idem_begin('a', 'c'); }
 step other_no_wait	{ SELECT * FROM idem_begin('a', 'c', max_wait => '0'); }
-step other_abandon	{ SELECT idem_abandon('a', 'c'); }
+step other_abandon	{ SELECT idem_abandon('a', 'c', 2); }
 step other_complete	{ SELECT idem_complete('a', 'c', attempt => 2); }
 
 session maintenance
