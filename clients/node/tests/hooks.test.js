@@ -153,7 +153,7 @@ for (const [name, end] of Object.entries(ENDINGS)) {
 testPool('without require_finish, a handler on Knex that commits has processed its message', async (world) => {
   const inbox = world.inbox({}, fromKnex(world, '-c idem_inbox.require_finish=off'));
   const handler = (trx) => trx.raw(WRITE).then(() => trx.commit());
-  for (const message of [{ id: 'a' }, { stream: 's', position: 1, after: null }]) {
+  for (const message of [{ id: 'a' }, { stream: 's', position: 0, after: null }]) {
     assert.equal((await inbox.process(message, handler)).outcome, 'claimed');
   }
   await world.execute("SELECT idem_receive('b'::text, $consumer, 'x')");

@@ -22,7 +22,7 @@ function callsOf(world, adapter, handler = record) {
     handle: (id) => runner.handle({ id }),
     process: (id) => inbox.process({ id }, handler),
     batch: (id) => inbox.processBatch([{ id }, { id }], handler),
-    position: (id) => inbox.process({ id, stream: id, position: 1, after: null }, handler),
+    position: (id) => inbox.process({ id, stream: id, position: 0, after: null }, handler),
     act: (id) => inbox.act({ id }, nothing, { onDone: handler }),
     async retry(id) {
       await world.execute("SELECT idem_receive($1::text, $consumer, 'x')", [id]);

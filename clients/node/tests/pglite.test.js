@@ -24,7 +24,7 @@ test('a handler can be tested without a server', async (t) => {
 
   const results = await inbox.processBatch([
     { id: Buffer.from('a'), body: '1' }, { id: 'a', body: '1' }, { id: 'b', body: '0' },
-    { id: 'a', body: '2' }, { stream: 's', position: 2n ** 62n, after: null, body: '3' }], reserve);
+    { id: 'a', body: '2' }, { stream: 's', position: 2n ** 62n, after: -1, body: '3' }], reserve);
   assert.deepEqual(results.map(({ verdict, outcome, error }) => `${verdict} ${outcome ?? error.code}`),
     ['ack claimed', 'ack duplicate', 'dead 23514', 'dead mismatch', 'ack claimed']);
   assert.deepEqual([await rows('TABLE reservation'), published], [[1, 3], ['1', '3']]);

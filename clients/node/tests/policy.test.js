@@ -10,7 +10,7 @@ const { Pool } = require('pg');
 const { nothing, testDrivers, testPool, throwing, verdicts } = require('./drivers');
 
 const ALL_BYTES = Buffer.from([...Array(256).keys(), ...Buffer.from('\\000')]);
-const EXPIRE = "SELECT idem_extend('a', $consumer, '0')";
+const EXPIRE = "SELECT idem_extend('a', $consumer, '0', attempt) FROM idem_status('a', $consumer)";
 
 testDrivers('a dead letter keeps every byte', async ({ inbox, execute }) => {
   const error = new Error('\0\udcff');

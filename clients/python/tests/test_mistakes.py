@@ -66,7 +66,8 @@ def test_only_a_boolean_says_whether_an_effect_was_done(driver, inbox, world):
 
     world.execute("SELECT idem_begin('a', $consumer)")
     while answers:
-        world.execute("SELECT idem_extend('a', $consumer, '0')")
+        world.execute("SELECT idem_extend('a', $consumer, '0', attempt)"
+                      " FROM idem_status('a', $consumer)")
         with pytest.raises(UsageError, match="was_done"):
             driver.run(inbox.act(Message("a"), driver.callback(nothing),
                                  was_done=driver.callback(was_done)))

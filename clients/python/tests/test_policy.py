@@ -68,7 +68,7 @@ def test_retry_later_holds_back_only_what_depends_on_it(call):
             raise RetryLater
 
     batch = [Message("a"), Message("b", "later"), Message("c"), Position("s", 0, None),
-             Position("s", 1, 0, "later"), Position("s", 2, 1), Position("t", 2 ** 62, None)]
+             Position("s", 1, 0, "later"), Position("s", 2, 1), Position("t", 2 ** 62, -1)]
     assert [result.verdict for result in call("process_batch", batch, handler)] == [
         "ack", "retry", "ack", "ack", "retry", "retry", "ack"]
     assert [call("position", stream) for stream in "stu"] == [0, 2 ** 62, None]
@@ -103,7 +103,8 @@ def test_a_side_effect_is_dead_only_if_known_to_have_failed(call, world):
     def verdict(was_done):
         result = call("act", Message("a", "x"), raising(OSError()), was_done=was_done)
         if result.verdict == "retry":
-            world.execute("SELECT idem_extend('a', $consumer, '0')")
+            world.execute("SELECT idem_extend('a', $consumer, '0', attempt)"
+                          " FROM idem_status('a', $consumer)")
         return result.verdict
 
     answers = [answering(False), answering(False), answering(None), raising(RetryLater()),

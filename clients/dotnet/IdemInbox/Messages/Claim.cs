@@ -29,7 +29,8 @@ public sealed record Claim(
 /// <param name="Position">The offset or version number, zero or greater.</param>
 /// <param name="Consumer">The subscriber's name.</param>
 /// <param name="After">
-/// The position seen before this one, so that a skipped message is detected. Null for the stream's first.
+/// The position seen before this one, so that a skipped message is detected. For a stream's first, it is
+/// null if that position is 0, and otherwise -1.
 /// </param>
 /// <param name="MaxWait">
 /// How long to wait for another transaction on the stream. Null leaves it to lock_timeout and the command timeout.

@@ -15,6 +15,9 @@ internal sealed class LetterStore(ITransactions transactions, string consumer, s
             SELECT $4, set_config('plan_cache_mode', 'force_generic_plan', true) OFFSET 0) s (body))
         """;
 
+    // Without a fingerprint, idem_receive() and idem_fail() would compare the bodies.
+    private const string IgnoreContent = "SET LOCAL idem.ignore_content = on";
+
     private readonly string prefix = Sql.Prefix(schema);
 
     // A call that finds its message already known writes nothing, so on the portable edition its
@@ -177,9 +180,8 @@ internal sealed class LetterStore(ITransactions transactions, string consumer, s
             await using var batch = connection.CreateBatch();
             if (!waitsForLocks)
                 batch.Add("SET LOCAL lock_timeout = '100ms'");
-            // Without a fingerprint, idem_receive() would compare the bodies.
             if (pending.IgnoresContent)
-                batch.Add("SET LOCAL idem.ignore_content = on");
+                batch.Add(IgnoreContent);
             var (content, more) = ContentOf(pending, body: "$3", next: "$6");
             batch.Add(
                 $"SELECT {prefix}idem_receive($1, $2, $3, $4, {pending.Fingerprint(content)}, $5)",
@@ -215,6 +217,8 @@ internal sealed class LetterStore(ITransactions transactions, string consumer, s
         PendingMessage pending, string reason, Exception? error, CancellationToken cancellation) =>
         SettleAsync<bool?>(async (connection, token) =>
         {
+            if (pending.IgnoresContent)
+                await connection.ScalarAsync(IgnoreContent, [], token);
             var (content, more) = ContentOf(pending, body: "$4", next: "$7");
             var stored = await connection.ScalarAsync(
                 $"SELECT {prefix}idem_fail($1, $2, $3, $4, $5, {pending.Fingerprint(content)}, $6)",

@@ -18,7 +18,7 @@ internal sealed class LeaseStore(Service service)
     // Adds a statement that yields each try's fate (scheduled, parked or stale) and id. A report returns false both for
     // a stale try and for the schedule's last. The renewal tells them apart, and locks the message meanwhile.
     public static void AddReports(NpgsqlBatch batch, string prefix, string sender, List<FailedTry> failed) => batch.Add($$"""
-        SELECT CASE WHEN {{prefix}}idem_unsent_renew($1, ARRAY[id], ARRAY[try], '0') = '{}' THEN 'stale'
+        SELECT CASE WHEN {{prefix}}idem_unsent_renew($1, ARRAY[id], ARRAY[try], '1 min') = '{}' THEN 'stale'
             WHEN {{prefix}}idem_unsent_report($1, id, try, reason, retry, after) AND retry THEN 'scheduled'
             ELSE 'parked' END AS fate, id
         FROM unnest($2, $3, $4, $5, $6) f (id, try, reason, retry, after) ORDER BY id

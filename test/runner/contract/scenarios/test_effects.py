@@ -147,7 +147,7 @@ def test_a_slow_answer_holds_up_no_other_and_can_be_outdated(world):
     eventually(mailer.called, ["other"])
 
     # The lease runs out, as if the process were frozen, and another replica takes over.
-    world.sql("SELECT idem_extend(%s, 'orders', '0')", slow)
+    world.sql("SELECT idem_extend(%s, 'orders', '0', attempt => 2)", slow)
     expect(world.value("SELECT idem_takeover(%s, 'orders')", slow), 3)
     gate.open()
     wait_until(lambda: all(world.unsent("error").values()))

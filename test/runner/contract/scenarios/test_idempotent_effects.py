@@ -140,8 +140,8 @@ def test_a_call_that_a_crash_has_interrupted_is_repeated_after_its_lease(world):
     expect((provider.sent, provider.count_calls("a")), (["a"], 2))
 
 
-@scenario(any_edition=True, any_runtime=True)
-def test_a_hopeless_email_holds_back_only_its_key_and_is_parked(world):
+@scenario(any_edition=True, any_runtime=True, inbox_since="3.0")
+def test_a_failing_email_holds_back_only_its_key_and_outlasts_the_schedule(world):
     world.sql("SELECT idem_set_schedule('orders', '200 ms', '200 ms')")
     provider = Provider({"a.1": [503, "lost", 503, "ok"], "bad.1": [500]})
     runner = start(world, provider, slots=1)
@@ -151,10 +151,11 @@ def test_a_hopeless_email_holds_back_only_its_key_and_is_parked(world):
     expect([name for name in provider.sent if name != "other"], ["a.1", "a.2"])
 
     pass_time(world, provider, 7 * HOUR)
-    eventually(lambda: world.unsent("parked AND taken IS NULL")["bad.1"], True)
+    calls = provider.count_calls("bad.1")
+    wait_until(lambda: provider.count_calls("bad.1") > calls + 2)
     require("HTTP 500" in world.unsent("error")["bad.1"], "the answer was not stored")
+    expect(runner.logged("parked"), [])
     provider.plans.clear()
-    world.operate("SELECT idem_replay('orders')")
     eventually(lambda: world.backlog("unsent"), 0)
     expect((len(provider.sent), provider.sent[3:]), (5, ["bad.1", "bad.2"]))
 
@@ -228,19 +229,14 @@ def test_a_restore_does_not_restart_the_window(world):
     expect(attempts(world, "state"), {"after": None})
 
 
-@scenario(any_runtime=True)
+@scenario(any_runtime=True, inbox_since="3.0")
 def test_an_operator_is_needed_only_if_no_repetition_will_come(world):
-    def settle_as_suggested():
-        for statement in attempts(world, "resolve").values():
-            world.sql(statement)
-
     retry_for_days(world)
     provider = Provider({"a": [503]})
     runner = fail_once(world, provider)
     eventually(lambda: attempts(world, "state"), {"a": "retrying"})
     expect(attempts(world, "due_at"), world.unsent("due_at"))
     require(attempts(world, "effect_error")["a"].endswith("HTTP 503"), "the answer is not shown")
-    settle_as_suggested()
     try_again(world, provider, 5 * MINUTE)
     expect((alarms(world), provider.count_calls("a")), (set(), 2))
 
@@ -261,17 +257,17 @@ def test_an_operator_is_needed_only_if_no_repetition_will_come(world):
     try_again(world, provider, 5 * MINUTE)
     expect((alarms(world), other.calls), (set(), []))
     try_again(world, provider, 5 * MINUTE)
-    expect(alarms(world), needs_operator | {"unsent"}, "once it is parked")
+    expect(alarms(world), needs_operator, "once it is parked")
 
     world.operate("SELECT idem_replay('orders')")
     eventually(lambda: (attempts(world, "state"), failures(world)), ({"a": "retrying"}, {"a": 6}))
     try_again(world, provider, 2 * HOUR)
     expect(alarms(world), {"unsent", "IdemInboxAttention"}, "after an hour, as for any message")
     try_again(world, provider, 22 * HOUR)
-    expect(alarms(world), needs_operator | {"unsent"}, "after the window")
+    expect(alarms(world), needs_operator, "after the window")
     require(all("HTTP 503" in str(row) for row in world.sql(ATTENTION)),
             "the checklist's query does not show the provider's error")
-    settle_as_suggested()
+    world.sql(attempts(world, "resolve")["a"].replace("'?'", "'done'"))
     expect((alarms(world), world.backlog("unsent"), provider.sent), (set(), 0, []))
 
 

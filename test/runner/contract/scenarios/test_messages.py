@@ -32,6 +32,15 @@ def test_without_a_fingerprint_the_body_is_ignored(world):
     expect((world.effects(), world.letters()), (["a"], {}))
 
 
+@scenario(any_runtime=True, since="3.0", inbox_since="3.0")
+def test_without_a_fingerprint_a_copy_that_fails_is_no_mismatch(world):
+    world.sql("SELECT idem_receive('a', 'orders', 'one', after => '1 hour')")
+    runner = world.start(Raise(), fingerprint="none")
+    runner.handle("a", b"two").wait()
+    expect(runner.tried(), ["a"])
+    expect(world.column("SELECT state FROM idem_attention"), ["retrying"])
+
+
 def test_without_a_fingerprint_copies_of_a_stored_message_are_no_mismatches(world):
     def compare_in_sql(attempt):
         attempt.sql("""SELECT "In box".idem_receive('by SQL', 'orders', 'two')""")

@@ -11,6 +11,17 @@ def send_mail(attempt: Callback) -> None:
     attempt.send(attempt.id.encode(), destination="email", properties=properties)
 
 
+@scenario(quick=True, any_runtime=True, since="3.0", inbox_since="3.0")
+def test_the_end_of_the_schedule_is_logged_as_an_error(world: World) -> None:
+    runner = create(world, send_mail, mailer=Mailer(Raise("later")))
+    runner.handle("a").wait()
+    for time, parked, levels in (("1 hour", None, []), ("6 hours", True, ["error"])):
+        world.age(time)
+        runner.run_due(AMPLE).wait()
+        expect(world.unsent("parked"), {"a": parked})
+        expect([level for level, _ in runner.logged("parked")], levels)
+
+
 @scenario(any_edition=True, any_runtime=True, since="3.0")
 def test_a_message_that_is_deleted_during_its_call_is_not_logged_as_parked(world: World) -> None:
     gate = Gate()

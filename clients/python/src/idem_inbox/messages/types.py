@@ -73,7 +73,10 @@ def has_ignored_key(message: Message) -> bool:
 
 @dataclass
 class Position:
-    """A message of an ordered stream. after is the previous position, or None for the first."""
+    """A message of an ordered stream. after is the previous position.
+
+    For a stream's first message, after is None if its position is 0, and otherwise -1.
+    """
 
     stream: str
     position: int
