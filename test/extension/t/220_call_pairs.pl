@@ -79,15 +79,16 @@ my %answer_if_skipped = (take => '', dismiss_cause => 0);
 # The races that equal neither order, as "EDITION STATE: FIRST SECOND" with the shell's braces.
 # Each of them must still occur.
 my %is_accepted = map { $_ => 1 } map { expand(s/^both/{extension,portable}/r) } (
-	# Other content is compared with a record that is about to go.  It is listed as a mismatch.
-	'both {failed,taken}: forget_letter deliver_other',
+	# Other content is compared with a record that is about to go.  It is listed and retried.
+	'both {failed,parked,received,reused,taken}: forget_letter deliver_other',
+
+	# A copy of a correction is listed again while that is being adopted.  The retry closes the entry.
+	'both reused: adopt_mismatch redeliver_other',
 
 	# An erasure does not stop the consumers, so a new mismatch or letter can outlast it.
-	'both {corrected,dismissed,failed,mismatched,processed,taken}: erase {claim,deliver}_other',
-	'both {dismissed,failed,mismatched,processed,received,taken}: erase redeliver_other',
-	'both {dismissed,failed,processed,taken}: {claim,redeliver}_other erase',
-	'both {dismissed,processed}: deliver_other erase',
-	'both received: redeliver_other erase',
+	'both {dismissed,failed,mismatched,parked,processed,received,reused,taken}: erase {claim,deliver,redeliver}_other',
+	'both {dismissed,failed,parked,processed,received,taken}: {claim,redeliver}_other erase',
+	'both {dismissed,failed,processed,taken}: deliver_other erase',
 	'portable lapsed: dead_attempt erase');
 
 my $helpers = <<'SQL';

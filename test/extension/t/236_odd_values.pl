@@ -33,7 +33,7 @@ my @rows = (
 	[ "outcome FROM idem_claim_many(ARRAY[1, 2], 'mine')$finish", 'duplicate claimed 1' ],
 	[ "outcome FROM idem_claim_many(ARRAY[md5('1'), md5('2')]::uuid[], 'mine')$finish", 'duplicate claimed 1' ],
 	[ "outcome FROM idem_claim_positions('stream', '{5,6,8}', 'mine')$finish", 'duplicate claimed claimed 2' ],
-	[ "outcome FROM idem_claim_positions('new', '{1,2}', 'mine', max_wait => '1 min', after => -1)$finish", 'claimed claimed 2' ],
+	[ "outcome FROM idem_claim_positions('new', '{0,1}', 'mine', max_wait => '1 min')$finish", 'claimed claimed 2' ],
 	[ "idem_deliver('new', 'mine', 'x')", 'claimed', ignores => 'headers|key' ],
 	[ "idem_deliver('new', 'mine', 'x', '{\"a\": 1}', 'new key', 'redelivered')", 'stored' ],
 	[ "idem_defer('new', 'mine', 'x', '{\"a\": 1}', 'new key', reason => 'down')", 'stored' ],
@@ -168,9 +168,7 @@ my @exceptions = pairs(
 	'unsent_release ids\+tries' => { empty => only_answers('0'), two_dimensions => $plain },
 	'sent ids' => { empty => only_answers('0') },
 
-	'replay message_ids' => {
-		null => { like => "ARRAY['parked', 'due', 'sender', 'unsent', 'effect']" },
-		empty => decides_nothing(0) },
+	'replay message_ids' => { empty => decides_nothing(0) },
 	'(dismiss_line key|settle_cause cause)' => { any_text(decides_nothing(0)) },
 	# Any erasure also removes the cause "gone" from an earlier decision.
 	'erase message_ids' => {
