@@ -175,7 +175,6 @@ sub test_parked_overdue_and_held
 	return;
 }
 
-# docs/operations/failures.md warns of this.
 sub test_copy_of_parked_message
 {
 	is(app(q{SELECT idem_deliver('m', 'orders', 'Dune', origin => 'redelivered')}), 'stored', 'a redelivery is stored');
@@ -184,7 +183,7 @@ sub test_copy_of_parked_message
 			SELECT idem_defer(message_id, 'orders', body, origin => 'stored', reason => 'unknown recipient', code => '22000')
 			FROM idem_take('orders')}),
 		'parked', 'its first try parks it');
-	is(join(' ', map { deliver('m') } 1 .. 2) . ' ' . work(), 'claimed duplicate m', 'a copy runs it, once');
+	is(join(' ', map { deliver('m') } 1 .. 2) . work(), 'duplicate duplicate', 'no copy runs it');
 	return;
 }
 
