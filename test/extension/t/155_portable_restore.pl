@@ -31,7 +31,7 @@ sub strangers_calls
 {
 	return join ' ', map { /ERROR:  (\w+)/ ? $1 : 'done' } IdemPortable::answers($node, 'copy',
 		map { "BEGIN; SET LOCAL ROLE stranger; SELECT $_; ROLLBACK;" } 'idem_reset()', q{idem_age('1 year')},
-		q{idem_set_retention('1 hour')}, 'idem_set_min_retention(NULL)', 'idem_use_citus()', q{idem_erase('c')}, q{idem_forget('m', 'c')});
+		q{idem_set_retention('1 hour')}, 'idem_set_min_retention(NULL)', 'idem_use_citus()', q{idem_replay('c')}, q{idem_forget('m', 'c')});
 }
 
 $node->safe_psql('copy', 'CREATE ROLE stranger; CREATE ROLE tester');
@@ -40,8 +40,10 @@ like(($node->psql('copy', 'SET ROLE tester; SELECT idem_reset()'))[2], qr/HINT: 
 is(($node->psql('copy', 'BEGIN; SELECT idem_reset(); ROLLBACK'))[2], '', 'which the owner does not need');
 is(($node->psql('copy', q{BEGIN; SELECT idem_grant('tester', 'test'); SET ROLE tester; SELECT idem_reset(); ROLLBACK}))[2], '', 'and which works');
 $node->safe_psql('copy', q{SELECT idem_grant('tester', 'application'), idem_grant('tester', 'test')});
-is(strangers_calls(), '42501 ' x 6 . '42501', "another role's grant does not store PUBLIC's access");
-is($node->safe_psql('copy', "$script $open"), '0', 'the file closes them');
+is($node->safe_psql('copy', $open), '0', 'a grant closes them');
+$node->safe_psql('postgres', 'DROP DATABASE copy; CREATE DATABASE copy');
+$node->command_ok([ 'pg_restore', '--no-privileges', '-d', 'copy', $dump ], 'restore again');
+is($node->safe_psql('copy', "$script $open"), '0', 'so does the file');
 is($node->safe_psql('copy', "SELECT idem_claim('m', 'c')"), 'duplicate', 'and keeps the records');
 
 $node->safe_psql('copy', "DROP VIEW idem_streams; COMMENT ON FUNCTION idem_claim IS NULL");
