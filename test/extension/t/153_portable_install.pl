@@ -218,12 +218,12 @@ is( as('other', q{
 		SET ROLE app; SELECT idem_result('plain', 'c') IS NULL}),
 	'claimed claimed {m,mine,x} 1 t', 'editing the list of claims changes no other record');
 
-# Only the fast paths of a claim, its completion and its commit run under the caller's search_path.
+# Only the fast paths of a completion and its commit run under the caller's search_path.
 is( as('NONE', q{SELECT proname FROM pg_proc WHERE pronamespace = '"My inbox"'::regnamespace
 		AND (prosecdef OR proname ~ '^idem' AND prosqlbody IS NULL)
 		AND 'search_path=pg_catalog, pg_temp' = ANY (proconfig) IS NOT TRUE ORDER BY 1}),
-	'_idem_check_claim idem_claim idem_complete', 'the others set their own');
-is(as('app', <<'SQL'), 'claimed duplicate claimed t claimed claimed t 22023', 'objects that shadow pg_catalog are not used');
+	'_idem_check_claim _idem_check_position idem_complete', 'the others set their own');
+is(as('app', <<'SQL'), 'claimed duplicate claimed t claimed claimed t claimed t claimed t claimed 22023', 'objects that shadow pg_catalog are not used');
 SET search_path = pg_catalog;
 SELECT format('CREATE FUNCTION own.%I(%s) RETURNS %s LANGUAGE plpgsql AS %L', proname,
 			  replace(oidvectortypes(proargtypes), '"any"', 'anyelement'), prorettype::regtype, 'BEGIN RAISE ''shadow''; END')
@@ -240,6 +240,9 @@ SELECT "My inbox".idem_claim('shadow', 'c', 'f');
 BEGIN; SELECT "My inbox".idem_claim('completed', 'c'); SELECT "My inbox".idem_complete(); COMMIT;
 BEGIN; SELECT "My inbox".idem_claim('open', 'c'); COMMIT;
 BEGIN; SELECT "My inbox".idem_claim('by id', 'c'); SELECT "My inbox".idem_complete('by id', 'c'); COMMIT;
+BEGIN; SELECT "My inbox".idem_claim_position('shadow', 0, 'c'); SELECT "My inbox".idem_complete(); COMMIT;
+BEGIN; SELECT "My inbox".idem_claim_position('shadow', 1, 'c'); SELECT "My inbox".idem_complete(); COMMIT;
+BEGIN; SELECT "My inbox".idem_claim('waiting', 'c', max_wait => '1 s'); COMMIT;
 SELECT "My inbox".idem_claim('shadow', 'c', '');
 SQL
 is(as('app', <<'SQL'), '42804', "a cast of the caller's own is not run");
