@@ -178,7 +178,7 @@ is( as('NONE', "SELECT DISTINCT * FROM ($open_to_anon) o ORDER BY 1"),
 	'default privileges open nothing but the pure functions, and the steps of idem_setup() that run as their caller');
 is(as('anon', "SELECT idem_claim('m', 'c')"), '42501', 'a role without grants cannot claim');
 
-as('installer', "GRANT EXECUTE ON FUNCTION idem_claim, idem_complete, idem_result TO app;
+as('installer', "GRANT EXECUTE ON FUNCTION idem_claim, idem_claim_position, idem_complete, idem_result TO app;
 	UPDATE idem_setting SET retention = '30 days'; CREATE VIEW report AS TABLE idem_inbox");
 is(as('app', "SELECT idem_claim('m', 'c'), idem_complete(result => '1')"), 'claimed|t', 'EXECUTE is enough');
 

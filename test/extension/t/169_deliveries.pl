@@ -195,6 +195,8 @@ $database = 'extension_utf8';
 is(as_app(q{SELECT idem_defer('large', 'c', decode(repeat('00', 60 * 1024 * 1024), 'hex'))}),
 	'parked', 'a body of 60 MB');
 
+$node->safe_psql("${_}_utf8", q{SELECT idem_begin('mail', 'c')}) foreach qw(extension portable);
+
 # These commits reach no standby, so no answer about their messages may be given.
 $node->append_conf('postgresql.conf', q{synchronous_standby_names = 'absent'});
 $node->restart;
@@ -204,7 +206,7 @@ foreach my $edition ('extension', 'portable')
 	sql(q{
 		SET synchronous_commit = local;
 		SELECT idem_deliver('done', 'c', 'x'), idem_done(), idem_deliver('kept', 'c', 'x', origin => 'redelivered');
-		SELECT idem_begin('mail', 'c'), idem_complete('mail', 'c')});
+		SELECT idem_complete('mail', 'c')});
 	foreach my $call (q{idem_deliver('done', 'c', 'x')}, q{idem_defer('done', 'c', 'x')},
 		q{idem_receive('done', 'c', 'x')}, q{idem_receive('kept', 'c', 'x')}, q{idem_fail('done', 'c', 'why', 'x')},
 		q{idem_dead('done', 'c', 'why')}, q{idem_claim_retry('done', 'c')}, q{idem_complete('mail', 'c')},
