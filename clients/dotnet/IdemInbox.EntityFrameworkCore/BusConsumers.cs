@@ -10,7 +10,7 @@ internal sealed class BusConsumers(IdemInboxOptions options)
     private const string Remedy = "Give each listener a name in IdemInboxOptions.ConsumerNames.";
 
     private const string Renaming =
-        "Any new name has no records, so first copy the old ones, as 'Consumer names' in docs/packages/dotnet.md describes.";
+        "Any new name has no records, so first copy the old ones, as 'Consumer names' in docs/packages/buses.md describes.";
 
     private static readonly IdemInboxOptions Defaults = new();
     private static readonly ConditionalWeakTable<IdemInboxOptions, BusConsumers> Applications = [];

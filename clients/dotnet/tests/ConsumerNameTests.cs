@@ -95,7 +95,7 @@ public abstract class ConsumerNameTests(Edition edition) : VerdictsBase(edition)
         Assert.Matches("^-?1$", first);
 
         // Each test has consumers of its own.
-        var steps = GuideTests.Example("rename").Replace("inbox.idem", $"{Edition.Quoted}.idem").Replace("'/'", $"'{derivedName}'")
+        var steps = GuideTests.Example("rename", "docs/packages/buses.md").Replace("inbox.idem", $"{Edition.Quoted}.idem").Replace("'/'", $"'{derivedName}'")
             .Replace("{billing, shipping}", $"{{{Name}.billing, {Name}.shipping}}");
         await Server.AskAsync($"""BEGIN; SET LOCAL ROLE "{Name}"; {steps} COMMIT""");
 

@@ -1,157 +1,210 @@
-// Compiles the programs of docs/packages/dotnet.md, and runs them against RabbitMQ and a mock email provider.
+// Follows docs/packages/dotnet.md, with RabbitMQ and a mock email provider.
 using System.Collections.Concurrent;
 using System.Diagnostics;
 using System.Net;
 using System.Net.Http.Json;
-using System.Reflection;
 using System.Runtime.CompilerServices;
+using System.Text.RegularExpressions;
 using Microsoft.AspNetCore.Builder;
 using Microsoft.AspNetCore.Http;
-using Microsoft.CodeAnalysis;
-using Microsoft.CodeAnalysis.CSharp;
 using Microsoft.Extensions.Logging;
+using static Packages.GuideService;
 
 namespace Packages;
 
-public class GuideTests(PortableEdition edition) : RunnerBase(edition)
+public sealed class GuideTests : IAsyncLifetime
 {
-    // Those of "dotnet new web" that the programs need.
-    const string ImplicitUsings = """
-        global using System;
-        global using System.Net.Http;
-        global using System.Net.Http.Json;
-        global using System.Threading;
-        global using System.Threading.Tasks;
-        global using Microsoft.AspNetCore.Builder;
-        global using Microsoft.AspNetCore.Http;
-        global using Microsoft.Extensions.Configuration;
-        global using Microsoft.Extensions.DependencyInjection;
-        """;
+    static readonly string Listing = Example("attention");
 
     readonly ConcurrentQueue<string> calls = [];
 
     // Recipients, by idempotency key.
     readonly ConcurrentDictionary<string, string> emails = [];
 
-    [Fact]
-    public async Task The_first_consumer_parks_a_body_that_is_not_a_number_in_JSON()
+    TestQueue orders = null!;
+    WebApplication provider = null!;
+    volatile bool isProviderDown;
+
+    public static string Example(string name, string page = "docs/packages/dotnet.md")
     {
-        await using var orders = await TestQueue.CreateAsync();
-        await using var shipping = await TestQueue.CreateAsync();
-        using var stopping = new CancellationTokenSource();
-        AppContext.SetData("database", Server.Source);
-        AppContext.SetData("stopping", stopping.Token);
-        var program = Compile(Example("runner")
-            .Replace("\"orders\"", $"\"{orders.Name}\"").Replace("\"shipping\"", $"\"{shipping.Name}\"")
-            .Replace("Maintain = true }", """
-                Maintain = true, Database = (NpgsqlDataSource)AppContext.GetData("database")! },
-                (CancellationToken)AppContext.GetData("stopping")!
-                """));
-        var running = Task.Run(() => program([]));
-        await ExpectBadBodiesParkedAsync(orders, orders.Name);
-        await Wait.UntilAsync(async () => await shipping.CountAsync() is ( > 0, 0, 0));   // a duplicate may publish it again
-        await stopping.CancelAsync();
-        await running;
+        using var perl = Process.Start(
+            new ProcessStartInfo("perl", [InTree("test/support/example"), page, name]) { RedirectStandardOutput = true })!;
+        return perl.StandardOutput.ReadToEnd();
+    }
+
+    public static string InTree(string path, [CallerFilePath] string here = "") => Path.Combine(Path.GetDirectoryName(here)!, "../../..", path);
+
+    public async ValueTask InitializeAsync()
+    {
+        HttpClient.DefaultProxy = new WebProxy();
+        var builder = WebApplication.CreateSlimBuilder(["--urls=http://127.0.0.1:0"]);
+        builder.Logging.ClearProviders();
+        provider = builder.Build();
+        provider.MapPost("/", Answer);
+        provider.MapGet("/login", () => "Please log in.");
+        await provider.StartAsync();
+    }
+
+    public async ValueTask DisposeAsync()
+    {
+        await provider.DisposeAsync();
+        if (orders != null)
+            await orders.DisposeAsync();
+    }
+
+    [Theory]
+    [InlineData("install")]
+    [InlineData("install-portable")]
+    public async Task An_order_is_saved_and_confirmed_once_and_the_pages_test_passes(string form)
+    {
+        await using var service = await StartAsync(form);
+        await OrderAsync(42, "fine");
+        await OrderAsync(42, "fine");
+        await OrderAsync(43, "last");
+        await Wait.UntilAsync(async () => emails.Count == 2 && await IsIdleAsync());
+        Assert.Equal("42\n43", await ReservationsAsync());
+        Assert.Equal(["fine", "last"], calls.Order());
+        using var http = new HttpClient();
+        Assert.Equal("Healthy Healthy", $"{await http.GetStringAsync($"{service.Url}/ready")} {await http.GetStringAsync($"{service.Url}/alive")}");
+        await service.DisposeAsync();
+
+        Environment.SetEnvironmentVariable("ConnectionStrings__Test", Settings);
+        var test = service.Program.CreateInstance("ReserverTests")!;
+        await (Task)test.GetType().GetMethod("An_order_is_reserved_and_confirmed_once")!.Invoke(test, null)!;
     }
 
     [Fact]
-    public async Task The_consumer_in_a_host_parks_a_body_that_is_not_a_number()
+    public async Task A_body_that_is_no_order_is_parked_and_can_be_dismissed()
     {
-        await using var orders = await TestQueue.CreateAsync();
-        var source = Example("host").Replace("\"orders\"", $"\"{orders.Name}\"").Replace("\"billing\"", $"\"{Name}\"");
-        await using var app = await StartAsync([source], $"--AMQP_URL={TestQueue.Url}");
-        await ExpectBadBodiesParkedAsync(orders, Name);
-        await app.StopAsync();
+        await using var service = await StartAsync();
+        string[] bad = ["not JSON", "", "null", "{\"id\":", "{}", "42", """{"id": 1, "title": null, "email": "fine"}"""];
+        foreach (var body in bad)
+            await orders.PublishAsync($"order {body}".Trim(), body);
+        await UntilAttentionAsync(@"\|letter\|parked\|.*The body is not an order", bad.Length);
+        foreach (var body in bad)
+            await SettleAsync($"order {body}".Trim(), "letter", "dismiss");
+        Assert.Equal(("", ""), (await AskAsync(Listing), await ReservationsAsync()));
     }
 
     [Fact]
     public async Task Each_email_goes_out_once_or_is_parked()
     {
-        await CreateInvoicesAsync();
-        await Ask("SELECT idem_register('billing'), idem_set_schedule('billing', '10 ms', '10 ms')");
-        HttpClient.DefaultProxy = new WebProxy();
-        await using var provider = await StartProviderAsync();
-        var host = Example("host");
-        var shop = host[..host.IndexOf("var builder", StringComparison.Ordinal)] + host[host.IndexOf("class Shop", StringComparison.Ordinal)..];
-        await using var app = await StartAsync([Example("email"), shop], $"--MAIL_URL={provider.Urls.Single()}");
+        await using var service = await StartAsync();
+        string[] recipients = ["fine", "unavailable", "conflict", "redirected", "unanswered", "rejected", "rejected once"];
+        foreach (var email in recipients)
+            await OrderAsync(Array.IndexOf(recipients, email), email);
+        await UntilAttentionAsync(@"\|unsent\|parked\|InvalidMessageException: no such mailbox", 2);
+        await SettleAsync("order-5", "unsent", "dismiss");
+        await SettleAsync("order-6", "unsent", "replay");
+        await Wait.UntilAsync(IsIdleAsync);
 
-        string[] recipients = ["fine", "unavailable", "conflict", "unanswered", "rejected"];
+        Assert.Equal(recipients.Except(["rejected"]).Order(), emails.Values.Order());
+        Assert.Equal([1, 2, 2, 2, 2, 1, 2], recipients.Select(email => calls.Count(each => each == email)));
+        Assert.Equal("0\n1\n2\n3\n4\n5\n6", await ReservationsAsync());
+    }
+
+    [Fact]
+    public async Task An_effect_that_returns_the_response_is_parked()
+    {
+        await using var service = await StartAsync(edit: source => Regex.Replace(source, @"public async (Task PerformAsync.*)[\s\S]*", """
+            public $1 => clients.CreateClient("mail").PostAsJsonAsync(settings["MAIL_URL"], new { to = "unavailable" }); }
+            """));
+        await OrderAsync(1, "unavailable");
+        await UntilAttentionAsync(@"\|attempt 1\|(?!retrying).*return", 1);
+        Assert.Single(calls);
+    }
+
+    [Fact]
+    public async Task After_an_outage_each_order_and_email_is_settled_as_the_table_says()
+    {
+        await using var service = await StartAsync();
+        isProviderDown = true;
+        await OrderAsync(1, "unanswered");
+        await OrderAsync(2, "fine");
+        await UntilAttentionAsync(@"\|attempt \d+\|retrying\|", 2);
+        await AdministerAsync("""ALTER TABLE "Reservations" ADD CONSTRAINT broken CHECK (false) NOT VALID""");
+        await OrderAsync(3, "late");
+        await UntilAttentionAsync(@"\|letter\|retrying\|", 1);
+        await orders.PublishAsync("order-2", "other content");
+        await UntilAttentionAsync(@"\|mismatch ", 1);
+
+        await AdministerAsync("SELECT inbox.idem_age('25 hours')");
+        await UntilAttentionAsync(@"\|letter\|parked\|", 1);
+        await UntilAttentionAsync(@"\|attempt \d+\|\|", 2);
+        isProviderDown = false;
+        await AdministerAsync("""ALTER TABLE "Reservations" DROP CONSTRAINT broken""");
+        var entries = await AskAsync(Listing);
+        foreach (var (id, entry) in Regex.Matches(entries, @"^(\S+)\|(attempt \d+|mismatch \w+)\|", RegexOptions.Multiline)
+            .Select(row => (row.Groups[1].Value, row.Groups[2].Value)))
+            await SettleAsync(id, entry, id == "order-2" ? "dismiss" : emails.ContainsKey(id["effect:".Length..]) ? "done" : "redo");
+        Assert.Equal("t", await AskAsync(Example("replay")));
+
+        await Wait.UntilAsync(async () => emails.Count == 3 && await IsIdleAsync());
+        Assert.Equal(["fine", "late", "unanswered"], emails.Values.Order());
+        Assert.Equal(("", "1\n2\n3"), (await AskAsync(Listing), await ReservationsAsync()));
+    }
+
+    [Fact]
+    public async Task With_the_option_for_UUIDs_letter_case_does_not_repeat_an_order()
+    {
+        var option = Regex.Match(File.ReadAllText(InTree("docs/packages/dotnet.md")), "`(options.FindId = .*?)`").Groups[1].Value;
+        await using var service = await StartAsync(edit: source => source.Replace("options.Maintain", $"{option} options.Slots = 1; options.Maintain"));
+        await OrderAsync(1, "fine", "0199c82c-c000-7000-8000-00000000000a");
+        await OrderAsync(1, "fine", "0199C82C-C000-7000-8000-00000000000A");
+        await OrderAsync(2, "last", $"{Guid.NewGuid()}");
+        await Wait.UntilAsync(async () => emails.Values.Contains("last") && await IsIdleAsync());
+        Assert.Equal("1\n2", await ReservationsAsync());
+    }
+
+    [Fact]
+    public async Task A_web_request_saves_and_sends()
+    {
+        await using var shipping = await TestQueue.CreateAsync();
+        await using var service = await StartAsync(edit: source => source.Replace("'{inventory}'", "'{inventory, web}'")
+            .Replace("var app =", Example("relay") + "var app =")
+            .Replace("app.Run();", Example("request").Replace("\"shipping\"", $"\"{shipping.Name}\"") + "app.Run();"));
         using var http = new HttpClient();
-        foreach (var (id, email) in recipients.Concat(recipients).Select(email => (1 + Array.IndexOf(recipients, email), email)))
-            (await http.PostAsJsonAsync($"{app.Urls.Single()}/events/e{id}", new { id, email })).EnsureSuccessStatusCode();
-        await Until("SELECT count(*) = 1 FROM idem_outbox JOIN idem_consumer USING (consumer_id) WHERE name = 'billing'");
-        await app.StopAsync();
-
-        Assert.Equal(["conflict", "fine", "unanswered", "unavailable"], emails.Values.Order());
-        Assert.Equal([1, 2, 2, 2, 1], recipients.Select(email => calls.Count(each => each == email)));
-        Assert.Equal(5L, await Ask("SELECT count(*) FROM invoice"));
-        Assert.Equal("parked InvalidMessageException: no such mailbox",
-            await Ask("SELECT string_agg(state || ' ' || error, ', ') FROM idem_attention WHERE consumer = 'billing'"));
+        (await http.PostAsJsonAsync($"{service.Url}/reservations", new { orderId = 7, title = "Dune" })).EnsureSuccessStatusCode();
+        await Wait.UntilAsync(async () => await shipping.CountAsync() == (1, 0, 0));
+        Assert.Equal("7", await ReservationsAsync());
     }
 
-    public static string Example(string name, [CallerFilePath] string here = "")
+    static Task<string> ReservationsAsync() => AskAsync("""SELECT "OrderId" FROM "Reservations" """);
+
+    static Task UntilAttentionAsync(string pattern, int count) =>
+        Wait.UntilAsync(async () => Regex.Count(await AskAsync(Listing), pattern) == count);
+
+    static async Task SettleAsync(string id, string entry, string action) => Assert.Equal("t", await AskAsync(
+        Regex.Replace(Example("settle"), "effect:[^']+", _ => id).Replace("attempt 1", entry).Replace("'redo'", $"'{action}'")));
+
+    async Task<bool> IsIdleAsync() => await orders.CountAsync() == (0, 0, 0) && await AskAsync("SELECT count(*) FROM inbox.idem_outbox") == "0";
+
+    Task OrderAsync(int order, string email, string? id = null) =>
+        orders.PublishAsync(id ?? $"order-{order}", $$"""{"id": {{order}}, "title": "Dune", "email": "{{email}}"}""");
+
+    async Task<GuideService> StartAsync(string form = "install-portable", Func<string, string>? edit = null)
     {
-        var script = Path.Combine(Path.GetDirectoryName(here)!, "../../../test/support/example");
-        using var perl = Process.Start(
-            new ProcessStartInfo("perl", [script, "docs/packages/dotnet.md", name]) { RedirectStandardOutput = true })!;
-        return perl.StandardOutput.ReadToEnd();
+        orders = await TestQueue.CreateAsync();
+        var service = await InstallAsync(form, source => (edit?.Invoke(source) ?? source).Replace("\"orders\"", $"\"{orders.Name}\""));
+        await AskAsync("SELECT inbox.idem_set_schedule('inventory', '200 ms', '200 ms')");
+        await service.StartAsync(provider.Urls.Single());
+        return service;
     }
 
-    // The recipient's name says how its first call fails.
-    async Task<WebApplication> StartProviderAsync()
+    // The recipient's name says how its first call fails. While the provider is down, it sends only what it leaves unanswered.
+    IResult Answer(Mail mail, HttpContext http)
     {
-        var builder = WebApplication.CreateSlimBuilder(["--urls=http://127.0.0.1:0"]);
-        builder.Logging.ClearProviders();
-        var provider = builder.Build();
-        provider.MapPost("/", (Mail mail, HttpContext http) =>
-        {
-            var problem = calls.Contains(mail.To) && mail.To != "rejected" ? null : mail.To;
-            calls.Enqueue(mail.To);
-            if (problem is "unavailable" or "conflict" or "rejected")
-                return Results.Text("no such mailbox", statusCode: problem switch { "unavailable" => 503, "conflict" => 409, _ => 422 });
-            emails.TryAdd((string?)http.Request.Headers["Idempotency-Key"] ?? $"{Guid.NewGuid()}", mail.To);
-            if (problem == "unanswered")
-                http.Abort();
-            return Results.Ok();
-        });
-        await provider.StartAsync();
-        return provider;
-    }
-
-    Task<object?> CreateInvoicesAsync() => Ask("DROP TABLE IF EXISTS invoice; CREATE TABLE invoice (order_id int)");
-
-    async Task ExpectBadBodiesParkedAsync(TestQueue orders, string consumer)
-    {
-        await CreateInvoicesAsync();
-        string[] bad = ["not JSON", "", "null", "{\"id\":", "{}", "99999999999"];
-        foreach (var body in bad.Append("42").Append("42"))
-            await orders.PublishAsync($"order {body}", body);
-        var letters = $"FROM idem_attention WHERE consumer = '{consumer}'";
-        await Until($"SELECT count(*) = {bad.Length} {letters} AND error IS NOT NULL");
-        await Until("SELECT count(*) > 0 FROM invoice");
-        Assert.Equal("parked", await Ask($"SELECT string_agg(DISTINCT state, ', ') {letters}"));
-        Assert.Equal("42", await Ask("SELECT string_agg(order_id::text, ' ') FROM invoice"));
-    }
-
-    // Returns the program's entry point.
-    static Action<string[]> Compile(params string[] sources)
-    {
-        var libraries = ((string)AppContext.GetData("TRUSTED_PLATFORM_ASSEMBLIES")!).Split(Path.PathSeparator);
-        using var image = new MemoryStream();
-        var result = CSharpCompilation.Create("Guide", sources.Prepend(ImplicitUsings).Select(source => CSharpSyntaxTree.ParseText(source)),
-            libraries.Where(path => path != typeof(GuideTests).Assembly.Location).Select(path => MetadataReference.CreateFromFile(path)),
-            new(OutputKind.ConsoleApplication, nullableContextOptions: NullableContextOptions.Enable)).Emit(image);
-        Assert.Empty(result.Diagnostics.Where(each => each.Severity >= DiagnosticSeverity.Warning && each.Location.IsInSource));
-        return arguments => Assembly.Load(image.ToArray()).EntryPoint!.Invoke(null, [arguments]);
-    }
-
-    async Task<WebApplication> StartAsync(string[] sources, string setting)
-    {
-        var program = Compile([.. sources.Select(source => source.Replace("app.Run();", """AppContext.SetData("guide", app);"""))]);
-        program(["--urls=http://127.0.0.1:0", "--Logging:LogLevel:Default=None", $"--ConnectionStrings:Shop={Server.Name}", setting]);
-        var app = (WebApplication)AppContext.GetData("guide")!;
-        await app.StartAsync();
-        return app;
+        var problem = isProviderDown ? (mail.To == "unanswered" ? mail.To : "unavailable")
+            : calls.Contains(mail.To) && mail.To != "rejected" ? null : mail.To;
+        calls.Enqueue(mail.To);
+        if (problem == "redirected")
+            return Results.Redirect("/login");
+        if (problem is "unavailable" or "conflict" or "rejected" or "rejected once")
+            return Results.Text("no such mailbox", statusCode: problem switch { "unavailable" => 503, "conflict" => 409, _ => 422 });
+        emails.TryAdd((string?)http.Request.Headers["Idempotency-Key"] ?? $"{Guid.NewGuid()}", mail.To);
+        if (problem == "unanswered")
+            http.Abort();
+        return Results.Ok();
     }
 
     sealed record Mail(string To);
