@@ -82,7 +82,7 @@ def alarms(world):
                 WHERE fires"""))}
 
 
-@scenario(quick=True)
+@scenario(quick=True, since="3.0")
 def test_an_email_goes_out_once_after_an_error(world):
     world.tighten()
     world.sql("SELECT idem_set_schedule('orders', '200 ms', '200 ms')")
