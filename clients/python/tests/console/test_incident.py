@@ -107,23 +107,23 @@ def test_settling_everything(browser, operator):
         ("dismiss", "messages: 2"), ("replay", "messages: 7")]
 
 
-def test_a_monitor_sees_no_bodies_and_no_buttons(browser, monitor):
+def test_a_monitor_sees_no_errors_no_bodies_and_no_buttons(browser, monitor):
     letter = {"consumer": "billing", "id": "order-1001"}
     browser.open(monitor.link)
     assert browser.text("h1") == "245 messages need a decision"
     assert browser.text(".who") == "exporter on bookstore, read-only"
     for url, shows in [
-        (monitor.url("/causes"), "TimeoutError"),
+        (monitor.url("/causes"), "243 Failed incoming messages billing · 243 parked"),
         (monitor.url("/cause", **TIMEOUTS, action="replay"), "order-2001"),
-        (monitor.url("/find", id="order-1001"), "is not a number"),
-        (monitor.url("/find", id="order-3001"), "NOT_FOUND"),
+        (monitor.url("/find", id="order-1001"), "Parked"),
+        (monitor.url("/find", id="order-3001"), "Outgoing messages are parked"),
         (monitor.url("/find", id="order-4001"), "never finished"),
         (monitor.url("/find", id="order-5001"), "other content"),
     ]:
         browser.open(url)
         assert shows in browser.text()
         assert set(browser.texts("main button, main .button")) <= {"Next"}
-        assert browser.texts("pre.body, .headers") == []
+        assert browser.texts("pre, .headers") == []
 
     assert monitor.get("/message/body", **letter, content="letter 0").status == 403
     assert monitor.get("/message/correct", **letter).status == 403

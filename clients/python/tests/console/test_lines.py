@@ -86,14 +86,14 @@ def test_keys_of_both_directions(operator, monitor):
     first, _, last = (str(row[0]) for row in sql(
         "SELECT idem_enqueue('ledger', 'q', '', NULL, 'other') FROM generate_series(1, 3)"))
     sql("SELECT idem_unsent_fail(%s, 'refused', retry => false)", first)
-    blocked = f"sent by {first} (parked). 2 messages wait behind it. refused"
-    for client in (operator, monitor):
+    for client, cause in [(operator, " refused"), (monitor, "")]:
+        blocked = f"sent by {first} (parked). 2 messages wait behind it.{cause}"
         found = client.get("/find", id=" other ").text
         assert blocked in found and "is b0 (parked)" in found and "is a0" not in found
         assert found.count("Dismiss the line") == (client is operator)
         listed = client.get("/keys").text
         assert listed.index("is a0") < listed.index(blocked) < listed.index("is b0")
         assert "outgoing · 1 parked · 2 held behind" in client.get("/causes").text
-    assert blocked in operator.get("/message", consumer="ledger", id=last).text
+    assert f"{blocked} refused" in operator.get("/message", consumer="ledger", id=last).text
     sql("SELECT idem_import('other', 'mail')")
     assert "also the id of a message of: mail" in operator.get("/find", id="other").text

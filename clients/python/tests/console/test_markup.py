@@ -140,6 +140,14 @@ def test_markup_in_an_unknown_effect(browser, operator):
                "ORDER BY 1") == [("done", f"effect:{MARKUP}"), ("redo", f"effect:{ODD_ID}")]
 
 
+def test_markup_in_a_correction(browser, operator):
+    for body in ("first", MARKUP):
+        sql("SELECT idem_fail('m', 'billing', 'bug', %s, NULL, %s)",
+            body.encode(), body[:5].encode())
+    browser.open(operator.url("/message", consumer="billing", id="m"))
+    assert browser.exact_texts("pre.preview") == [MARKUP] and browser.texts(FOREIGN) == []
+
+
 def test_markup_in_an_error_of_the_database(operator):
     page = operator.post("/message/settle", consumer="billing", id="order-1001", entry=MARKUP,
                          action="dismiss")

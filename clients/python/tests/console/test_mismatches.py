@@ -1,4 +1,4 @@
-"""Dismissing a consumer's mismatches together."""
+"""Adopting a producer's correction, and dismissing a consumer's mismatches together."""
 from consoles import add_mismatches, connect, sql, value
 
 PATH = "/mismatches/dismiss"
@@ -47,3 +47,44 @@ def test_a_monitor_cannot_dismiss_them(operator, monitor):
     assert b"<button class" not in monitor.get(PATH, consumer="mail").body
     assert monitor.post(PATH, confirmation(operator), consumer="mail").status == 403
     assert open_mismatches()["mail"] == 2
+
+
+def send_twice(second):
+    sql("""SELECT idem_fail('twice', 'billing', 'bad quantity', '{"quantity": "two"}', '{"v": 1}',
+                            'first', retry => false)""")
+    sql("""SELECT idem_fail('twice', 'billing', 'the id was reused', %s, '{"v": 2}', 'second')""",
+        second)
+
+
+def test_one_button_adopts_a_correction(browser):
+    correction = b'{"quantity": 2, "note": "<b>\\n"}'
+    send_twice(correction)
+    browser.find("twice")
+    assert browser.text("pre.preview") == '{ "quantity": 2, "note": "<b>\\n" }'
+    assert browser.text("pre.body") == '{ "quantity": "two" }'
+    browser.click("Adopt the correction")
+    assert browser.text(".notice").startswith("Adopted")
+    assert "v 2" in browser.text(".headers")
+
+    sql("CALL run_application(10)")
+    browser.wait_for("document.querySelector('.state h2').textContent == 'Processed'")
+    assert value("SELECT body FROM billed WHERE order_id = 'twice'") == correction
+    assert open_mismatches() == {"billing": 1}
+    assert "Other content adopted as a correction by ops" in browser.texts(".history dd")
+
+
+def test_nothing_is_adopted_once_the_first_message_is_settled(browser, monitor):
+    send_twice(b"\xff\0")
+    assert "Adopt" not in monitor.get("/message", consumer="billing", id="twice").text
+    browser.find("twice")
+    sql("SELECT idem_settle('twice', 'billing', 'letter', 'dismiss')")
+    browser.click("Adopt the correction")
+    assert "restore it first" in browser.text() and open_mismatches() == {"billing": 2}
+    browser.click("Back to the message")
+    assert "Adopt" not in browser.text()
+    browser.click("Restore")
+    browser.click("Adopt the correction")
+    assert open_mismatches() == {"billing": 1}
+
+    browser.find("order-5001")  # which was processed
+    assert browser.texts(".state :is(button, .button)") == ["Dismiss…"]

@@ -80,14 +80,24 @@ def test_a_page_follows_its_replay(browser):
 
 
 @pytest.mark.one_edition
-def test_an_inbox_of_the_oldest_supported_version(operator):
+def test_an_inbox_of_the_oldest_supported_version(operator, monitor):
     sql("""DROP SCHEMA inbox CASCADE; CREATE SCHEMA inbox;
            CREATE EXTENSION idem_inbox SCHEMA inbox VERSION '2.0'""")
     sql("SELECT idem_grant('ops', 'operator'), idem_register('billing', owner => 'consumers')")
+    sql("SELECT idem_grant('exporter', 'monitor')")
     fail("m-", 2, "bug", retry=False)
-    assert "2 messages need a decision" in operator.get("/").text
+    for role in (operator, monitor):
+        assert "2 messages need a decision" in role.get("/").text
+        assert "m-2 bug" in role.get("/cause", consumer="billing", entry="letter", cause="bug").text
     assert operator.post("/replay", replay_all(operator), consumer="billing").status == 303
     assert "2 messages replayed" in operator.get("/message", consumer="billing", id="m-1").text
+    assert "Replay: 2 of 2 left" in operator.get("/causes").text
+
+    # It has no action "adopt".
+    sql("SELECT idem_receive('m', 'billing', body, fingerprint => body) "
+        "FROM unnest('{first,second}'::bytea[]) body")
+    page = operator.get("/message", consumer="billing", id="m").text
+    assert "The same id came" in page and "Adopt" not in page
 
 
 @pytest.mark.one_edition

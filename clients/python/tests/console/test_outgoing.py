@@ -64,8 +64,6 @@ def test_skipping_deletes_only_the_confirmed_message(operator):
     send_emails(20)
     refuse("no such user", 1)
     sql("SELECT idem_age('1 day')")
-    assert "Skip the failed one… Dismiss…" in operator.get("/message", **KEY).text
-    assert "19 untried" in operator.get("/message/settle", **SKIP | {"action": "dismiss"}).text
     page = operator.get("/message/settle", **SKIP)
     assert "no such user" in page.text
     form = {"outgoing": page.field("outgoing")}
@@ -79,6 +77,41 @@ def test_skipping_deletes_only_the_confirmed_message(operator):
     refuse("spam", 2)
     assert operator.post("/message/settle", form, **SKIP).status == 409
     assert stored(parked=True) == [2, 3]
+
+
+def test_untried_messages_are_discarded_and_never_dismissed(browser):
+    send_emails(3)
+    refuse("no such user", 1, 2, 3)
+    browser.find("issue-1")
+    browser.click("Dismiss…")
+    sql("UPDATE idem_outbox SET error = NULL, cause = NULL, parked = NULL WHERE body <> '1'")
+    sql("SELECT idem_age('1 day')")
+    browser.click("Dismiss")
+    assert "never tried" in browser.text() and (stored(), stored(parked=True)) == ([2, 3], [1])
+
+    browser.click("Back to the message")
+    assert browser.texts(".state .button") == ["Skip the failed one…", "Discard all…"]
+    browser.click("Discard all…")
+    assert "This deletes 3 messages, of which 2 have never been tried." in browser.text()
+    browser.click("Discard")
+    assert stored() == stored(parked=True) == []
+
+
+def test_what_waits_behind_an_effect_is_no_failure_of_its_own(browser):
+    sql("SELECT idem_reset()")
+    send_emails(3)
+    sql("SELECT idem_begin('effect:1', 'news', lease => '0')")
+    refuse("no answer\nThe outcome of effect:1 is unknown.", 1)
+    sql("SELECT idem_age('1 day')")
+    browser.click("Overview")
+    assert browser.text("h1") == "1 effect with an unknown outcome needs a decision"
+    assert "outgoing" not in browser.text(".lead")
+    browser.click("Causes")
+    assert browser.texts(".copyable") == ["1"] and browser.texts(".list") == []
+    browser.click("issue-1")
+    assert "Dismiss…" not in browser.text()
+    browser.click("Discard all…")
+    assert "An effect among them has not finished" in browser.text()
 
 
 def test_an_effect_is_settled_from_its_message(browser):

@@ -91,10 +91,10 @@ def test_no_inbox_and_an_older_one(operator):
 def test_several_inboxes(operator, start):
     psql(DATABASE, 'CREATE SCHEMA "Other box"; SET search_path = "Other box";\n'
          + (TOP / "portable/idem_inbox.sql").read_text()
-         + "SELECT idem_grant('ops', 'monitor'), idem_fail('m', 'c', 'only here', 'x')")
+         + "SELECT idem_grant('ops', 'monitor'), idem_fail('m', 'c', 'bug', 'x')")
     assert "--schema Other box --schema inbox" in operator.get("/").text
     with start("ops", "--schema", "Other box") as console:
-        assert "only here" in console.client().get("/causes").text
+        assert "1 Failed incoming messages c ·" in console.client().get("/causes").text
         sql("""CREATE OR REPLACE FUNCTION "Other box".idem_version() RETURNS text RETURN '1.15' """)
         assert '"Other box"; \\i portable/idem_inbox.sql' in console.client().get("/").text
 
@@ -158,9 +158,10 @@ def test_every_state_of_a_message(operator):
         ("SELECT idem_fail('silent', 'billing', '', 'x')", "Being retried", True),
         ("SELECT idem_begin('running', 'mail')", "In progress", False),
         ("SELECT idem_import('done', 'mail')", "Processed", False),
-        ("SELECT idem_receive('reused', 'billing', 'x', fingerprint => 'x'), "
-         "idem_fail('reused', 'billing', 'bug', NULL), idem_claim('reused', 'billing', 'y'), "
-         "idem_complete()", "This content was not processed", False),
+        # Version 2.0 let a copy with other content run in its place.
+        ("SELECT idem_fail('reused', 'billing', 'bug', 'x'), idem_claim_retry('reused', 'billing'),"
+         " idem_complete(); UPDATE idem_letter SET settled_as = 'superseded'"
+         " WHERE message_id = 'reused'", "This content was not processed", False),
         ("SELECT 's@0', idem_dead_position('s', 0, 'billing', 'bug')", "never retried", False),
         ("SELECT idem_dead_attempt('order-4001', 'mail', 1, 'bug')", "never retried", False),
         ("SELECT idem_settle('order-1002', 'billing', 'letter', 'forget')", "Not processed", False),

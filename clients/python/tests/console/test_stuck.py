@@ -73,5 +73,5 @@ def test_an_unknown_effect_is_not_called_retrying(browser, operator, monitor):
     for role in (operator, monitor):
         headline, texts = pages(browser, role, "unsent", "TimeoutError: timed out")
         assert headline == "1 effect with an unknown outcome needs a decision"
-        assert "1 with an unknown outcome" in texts[1] and key(1) in texts[-1]
+        assert "with an unknown outcome ·" in texts[1] and key(1) in texts[-1]
         assert not re.search(f"{CALM}|stuck", " ".join(texts)), texts

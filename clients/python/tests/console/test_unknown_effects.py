@@ -132,15 +132,15 @@ def test_an_effect_that_will_be_repeated_needs_no_decision(operator, monitor):
     assert decisions() == [[], []]
     for role in (operator, monitor):
         causes = role.get("/causes", consumer="shop").text
-        assert "TimeoutError: timed out" in causes and not re.search("unknown|Unfinished", causes)
+        assert "2 retrying" in causes and not re.search("unknown|Unfinished", causes)
         page = attempt(role)
-        assert "Being repeated" in page and "TimeoutError: timed out" in page
+        assert "Being repeated" in page and ("TimeoutError" in page) == (role is operator)
         assert "Next try" in page and "It happened" not in page
 
     sql("UPDATE idem_outbox SET parked = true, due_at = 'infinity' WHERE message_id = 'email-1'")
     assert decisions() == [["1"], ["1"]]
-    assert "It happened" in attempt(operator) and "TimeoutError: timed out" in attempt(monitor)
-    assert f"{key(1)} Error TimeoutError" in monitor.get("/causes", consumer="shop").text
+    assert "It happened" in attempt(operator) and "never finished" in attempt(monitor)
+    assert f"Key {key(1)}" in monitor.get("/causes", consumer="shop").text
     sql("SELECT idem_replay('shop')")
     assert decisions() == [[], []]
     sql("SELECT idem_age('30 min')")
@@ -192,13 +192,13 @@ def test_an_effect_is_stuck_only_if_no_repetition_is_coming(operator, monitor):
     sql("""UPDATE idem_outbox SET due_at = now() + '5 hours',
            error = error || ' A runner may repeat the call within 86340 seconds of the first.'""")
     expect_calm()
-    sql("SELECT idem_age('2 hours')")  # which lists the messages as unsent
+    sql("SELECT idem_age('2 hours')")  # which gives the attempts the reason "unsent"
     due_in("-9 min")
     expect_calm()
 
     due_in("-11 min")
     assert headlines() == {"1 outgoing message is stuck"}
-    assert pages().count("Its repetition is overdue") == pages().count("messages are stuck") == 2
+    assert pages().count("Its repetition is overdue") == 2 and "message is stuck" in pages()
     assert "nothing to decide" not in pages()
 
     sql("UPDATE idem_outbox SET parked = true, due_at = 'infinity' WHERE message_id = 'email-1'")

@@ -26,15 +26,17 @@ NEVER_RETRIED = """
     FROM idem_letter JOIN idem_consumer USING (consumer_id)
     WHERE kind <> 'message' AND settled_at IS NULL AND superseded = 0 GROUP BY 1, 2"""
 
+# For a monitor, the cause is NULL. An operator's link then leads to all of the entry's failures.
 ONE_CAUSE = """
     SELECT * FROM idem_causes
-    WHERE consumer = %(consumer)s AND entry = %(entry)s AND cause = %(cause)s"""
+    WHERE consumer = %(consumer)s AND entry = %(entry)s AND (cause = %(cause)s OR cause IS NULL)
+    ORDER BY cause"""
 
 # As in IS_NEVER_TRIED, the CASE keeps the bodies of mismatches from being read.
 LISTED_MESSAGES = """
     SELECT message_id, error, state, since, due_at, %(cause)s::text AS cause FROM idem_attention
     WHERE consumer = %(consumer)s AND entry = %(entry)s
-      AND CASE entry WHEN %(entry)s THEN cause = %(cause)s END"""
+      AND CASE entry WHEN %(entry)s THEN cause IS NOT DISTINCT FROM %(cause)s END"""
 
 # idem_attention, which is all that a monitor has, lists these only once they are parked or old.
 OUTGOING_MESSAGES = """
@@ -131,23 +133,26 @@ def show_all() -> str:
 def show() -> str:
     """With an action in the URL, the page also asks for confirmation."""
     database = connect()
-    key = _cause_key()
-    cause = database.row(ONE_CAUSE, **key)
+    cause = database.row(ONE_CAUSE, consumer=request.args["consumer"], entry=request.args["entry"],
+                         cause=request.args.get("cause"))
     if cause is None:
         raise Problem(404, "No open message has this cause",
                       "They have all been settled, or now fail for another reason.")
+    key = {"consumer": cause.consumer, "entry": cause.entry, "cause": cause.cause}
     effects = _unknown.find(database, cause.consumer) if cause.entry == "unsent" else []
     _count_replayable(database, [cause], effects)
     unknown = _unknown.one_page(database, [
-        effect for effect in effects
-        if any(row.cause == cause.cause for row in _unknown.failed_messages([effect]))])
+        effect for effect in effects if not database.reads_contents
+        or any(row.cause == cause.cause for row in _unknown.failed_messages([effect]))])
     from_outbox = cause.entry == "unsent" and database.reads_contents
     query = OUTGOING_MESSAGES if from_outbox else LISTED_MESSAGES
     messages = database.rows(query + OLDEST_FIRST, **key, **paging())
     action = request.args.get("action")
-    candidates = database.rows(CANDIDATES.format(messages=query), **key) if action else []
+    asks = (action in ("replay", "dismiss") and cause.cause is not None
+            and database.may_call("idem_settle_cause", cause.consumer))
+    candidates = database.rows(CANDIDATES.format(messages=query), **key) if asks else []
     return render_template("cause.html", cause=cause, key=key, messages=messages, action=action,
-                           sample=varied(candidates), unknown=unknown,
+                           asks=asks, sample=varied(candidates), unknown=unknown,
                            waiting=waiting_by_cause(database, cause.consumer), **paging())
 
 

@@ -30,7 +30,7 @@ FIRST_OUTGOING = f"""
 IS_UNFINISHED = """
     SELECT state FROM idem_inbox
     WHERE consumer = %(consumer)s AND message_id = %(id)s
-      AND state NOT IN ('completed', 'abandoned')"""
+      AND state NOT IN ('completed', 'abandoned', 'stored')"""
 
 IS_LEASED = """
     SELECT lease_until FROM idem_inbox

@@ -18,9 +18,14 @@ IS_NOT_AN_UNKNOWN_EFFECT = """((consumer, message_id::text) IN (
 IS_OTHER_ATTEMPT = f"{IS_ATTEMPT} AND NOT {IS_UNKNOWN_EFFECT} AND {IS_NOT_AN_UNKNOWN_EFFECT}"
 
 # A mismatch keeps its error in one value with its body. So a CASE makes sure that the entry is
-# tested first, and the body is not read.
-IS_NEVER_TRIED = f"""entry = 'unsent' AND CASE entry WHEN 'unsent' THEN error IS NULL END
-                     AND {IS_NOT_AN_UNKNOWN_EFFECT}"""
+# tested first, and the body is not read. A monitor gets no errors, and a take counts as a failure,
+# so it knows of a try that was never reported only if the consumer has no other failure.
+IS_NEVER_TRIED = f"""
+    entry = 'unsent' AND {IS_NOT_AN_UNKNOWN_EFFECT} AND CASE
+        WHEN entry <> 'unsent' THEN false
+        WHEN error IS NOT NULL THEN false
+        ELSE has_table_privilege('idem_quarantine', 'SELECT') OR failures = 0
+             OR consumer NOT IN (SELECT consumer FROM idem_causes WHERE entry = 'unsent') END"""
 
 OLDEST_FIRST = f"""
     SELECT reason, message_id, consumer, entry, since, count(*) OVER () AS total

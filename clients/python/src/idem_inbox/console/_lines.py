@@ -28,7 +28,9 @@ FOLLOWING = f"""
 
 BY_CAUSE = """
     SELECT consumer, cause, sum(waiting)::bigint AS messages, count(*) AS keys FROM {view}
-    WHERE waiting > 0 AND (consumer = %(consumer)s) IS NOT FALSE GROUP BY consumer, cause"""
+    WHERE waiting > 0 AND (cause IS NOT NULL OR state IN ('parked', 'retrying'))
+      AND (consumer = %(consumer)s) IS NOT FALSE
+    GROUP BY consumer, cause"""
 
 VIEWS: dict[str, LiteralString] = {"letter": "idem_lines", "unsent": "idem_ordering_keys"}
 

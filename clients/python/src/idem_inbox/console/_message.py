@@ -3,17 +3,21 @@ from flask import Blueprint, Response, abort, flash, redirect, render_template, 
 from werkzeug import Response as Redirect
 
 from . import _bulk_decisions, _content, _effects, _keys, _lines, _unknown, _unsent
-from ._database import SETTLE, Database, connect
+from ._database import SETTLE, Database, Row, connect
 from ._problem import Problem
 
 pages = Blueprint("message", __name__)
 
 DONE = {"replay": "Replayed.", "dismiss": "Dismissed.",
         "restore": "Restored. It stays parked until you replay it.",
+        "adopt": "Adopted and replayed. The first content is kept as the original.",
+        "discard": "Discarded. None of its outgoing messages will be published.",
         "skip": "Skipped. The messages behind it can leave.",
         "done": "Completed. Its outgoing message is deleted.",
         "redo": "Abandoned. Its outgoing message is due now.",
         "complete": "Completed.", "abandon": "Abandoned. Its next delivery starts a new attempt."}
+
+LARGEST_PREVIEW = 2000
 
 LISTED_BY = "SELECT consumer FROM idem_attention WHERE message_id = %(id)s"
 LINED_UP_BY = "SELECT consumer FROM idem_keyed_letters WHERE message_id = %(id)s"
@@ -124,6 +128,16 @@ def _consumers_of(database: Database, message_id: str) -> list[str]:
     return sorted({row.consumer for row in rows})
 
 
+def _corrections(database: Database, key: dict[str, str], letter: Row,
+                 entries: list[Row]) -> dict[str, _content.Content]:
+    """The contents of the mismatches that the letter can adopt, by their entries."""
+    if not (database.can_adopt and letter and letter.kind == "message" and not letter.settled_at):
+        return {}
+    contents = [_content.load(database, key, each.entry, LARGEST_PREVIEW)
+                for each in entries if each.reason == "mismatch"]
+    return {each.name: each for each in contents if each and each.body is not None}
+
+
 @pages.get("/find")
 def find() -> Redirect | tuple[str, int]:
     database = connect()
@@ -158,11 +172,13 @@ def show() -> str:
         chosen = contents[0].name if contents else None
     effect = _effects.unfinished_of(database, key)
     unknown = _unknown.find(database, key["consumer"]) if effect else []
+    letter = database.row(LETTER, **key)
     history = database.rows(HISTORY, **key)
     moments = {step.moment for step in history}
     return render_template(
         "message.html", key=key, entries=entries, record=database.row(RECORD, **key),
-        letter=database.row(LETTER, **key), outgoing=database.row(OUTGOING, **key),
+        letter=letter, outgoing=database.row(OUTGOING, **key),
+        corrections=_corrections(database, key, letter, entries),
         history=history, contents=contents, line=line,
         order_key=_lines.stored_key(database, key), queues=_keys.sent_with(database, key),
         sender=_effects.sender_of(database, key), effect=effect,
@@ -191,10 +207,12 @@ def confirm() -> str:
     skipped = _unsent.shown_failure(database, key) if action == "skip" else None
     if action == "skip" and skipped is None:
         raise _already_settled()
+    is_discard = action == "discard" and database.reads_contents
     return render_template(
         "confirm.html", key=key, entry=entry, action=action, skipped=skipped,
         line=_lines.line_of(database, key) if entry == "letter" else None,
-        untried=_unsent.count_untried(database, key) if entry == "unsent" else 0)
+        outgoing=database.row(OUTGOING, **key) if is_discard else None,
+        effect=_effects.unfinished_of(database, key) if is_discard else None)
 
 
 @pages.post("/message/settle")
@@ -214,7 +232,7 @@ def settle() -> Redirect:
     if not result.changed:
         raise _already_settled()
     flash(done)
-    return redirect(message_url(watch=action == "replay"), 303)
+    return redirect(message_url(watch=action in ("replay", "adopt")), 303)
 
 
 def _already_settled() -> Problem:

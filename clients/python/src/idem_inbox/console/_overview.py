@@ -71,17 +71,19 @@ def _set_apart(backlog: list[Row], effects: list[UnknownEffect], failures: list[
         row.retrying = max(row.retrying - stuck[row.consumer], 0)
 
 
-def _count_outgoing(database: Database, effects: list[UnknownEffect]) -> tuple[Counter[str], int]:
-    """Counts each consumer's stuck outgoing messages, and all that are only being retried."""
+def _count_outgoing(database: Database,
+                    effects: list[UnknownEffect]) -> tuple[Counter[str], Counter[str]]:
+    """Counts each consumer's outgoing messages that are stuck, and those that are being retried."""
     unknown = defaultdict(list)
     for row in _unknown.failed_messages(effects):
         unknown[row.consumer].append(row)
     untried = database.rows(UNTRIED, **_unknown.other_entries(effects))
-    stuck, retried = Counter({row.consumer: row.count for row in untried}), 0
+    stuck = Counter({row.consumer: row.count for row in untried})
+    retried: Counter[str] = Counter()
     for group in database.rows(FAILED_OUTGOING):
         states().divide(group, unknown[group.consumer])
         stuck[group.consumer] += group.parked + group.stuck
-        retried += group.retrying
+        retried[group.consumer] += group.retrying
     return stuck, retried
 
 
@@ -106,16 +108,18 @@ def show() -> str:
             undecided[group.bucket] += group.undecided
             stuck[group.bucket] += group.stuck
             retrying[group.bucket] += group.scheduled - group.stuck
-    # Without an error, a monitor cannot tell which outgoing message is an effect's.
-    overlaps = not database.reads_contents and any(each.effect_error is None for each in effects)
-    _set_apart(backlog, effects, failures, Counter() if overlaps else outgoing)
+    overlaps = [consumer for consumer in outgoing + outgoing_retried
+                if states().may_be_effect(consumer, "unsent")]
+    for consumer in overlaps:
+        del outgoing[consumer], outgoing_retried[consumer]
+    _set_apart(backlog, effects, failures, outgoing)
 
     unknown = Counter(bisect(AGE_LIMITS, database.now - effect.since) for effect in effects)
     waiting = undecided + unknown + stuck
     return render_template(
         "overview.html", health=health.result(), backlog=backlog, failing=failing,
-        outgoing=outgoing.total(), outgoing_retried=outgoing_retried, stuck=stuck.total(),
-        overlaps=overlaps,
+        outgoing=outgoing.total(), outgoing_retried=outgoing_retried.total(),
+        stuck=stuck.total(), overlaps=overlaps,
         unknown=len(effects), undecided=undecided.total(), retrying=retrying.total(),
         by_age=[(age, waiting[bucket], retrying[bucket]) for bucket, age in enumerate(AGES)],
         tallest=max((waiting + retrying).values(), default=0))

@@ -4,7 +4,6 @@ Every page asks here, for incoming and outgoing messages. A message is stuck if 
 something of the same consumer and direction has been due for ten minutes. That needs only what a
 monitor can read, so both roles get the same answer.
 """
-from collections import defaultdict
 from datetime import datetime, timedelta
 from functools import cached_property
 
@@ -58,29 +57,28 @@ class States:
         group.retrying = max(group.messages - group.unknown - group.parked - group.stuck, 0)
 
     @cached_property
-    def _effects(self) -> dict[tuple[str, str], UnknownEffect]:
-        return {(each.consumer, each.id): each for each in _unknown.find(self._database, None)}
+    def _effects(self) -> list[UnknownEffect]:
+        return _unknown.find(self._database, None)
 
     @cached_property
-    def _senders(self) -> dict[tuple[str, str], set[str | None]]:
-        """For each consumer and cause, the ids of the messages that have sent those effects."""
-        senders = defaultdict(set)
-        for row in _unknown.failed_messages(list(self._effects.values())):
-            senders[row.consumer, row.cause].add(row.message_id)
-        return senders
+    def _senders(self) -> set[tuple[str, str, str]]:
+        """The consumer, id and cause of each message that has sent one of those effects."""
+        return {(row.consumer, row.message_id, row.cause)
+                for row in _unknown.failed_messages(self._effects)}
+
+    def may_be_effect(self, consumer: str, entry: str) -> bool:
+        """A monitor cannot tell which outgoing messages are effects with an unknown outcome."""
+        return (entry == "unsent" and not self._database.reads_contents
+                and any(effect.consumer == consumer for effect in self._effects))
 
     def of(self, consumer: str, entry: str, message: Row) -> str:
         """The state to show for a row with a message_id, a state, a due_at and a cause."""
         if message.state != "retrying":
             return str(message.state)
-        if entry == "unsent":
-            senders = self._senders.get((consumer, message.cause), set())
-            named = _unknown.named_in(getattr(message, "error", None))
-            if message.message_id in senders or (consumer, named) in self._effects:
-                return "unknown outcome"
-            # Without the error, a monitor cannot tell which messages of this cause are those.
-            if None in senders and not hasattr(message, "error"):
-                return "failed"
+        if self.may_be_effect(consumer, entry):
+            return "failed"
+        if entry == "unsent" and (consumer, message.message_id, message.cause) in self._senders:
+            return "unknown outcome"
         return "stuck" if self.is_stuck(consumer, entry, message.due_at) else "retrying"
 
 

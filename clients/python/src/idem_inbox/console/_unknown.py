@@ -1,9 +1,7 @@
 """Finds the effects whose unknown outcome needs a decision, with their outgoing messages."""
-import re
 from collections import Counter
 from dataclasses import dataclass, field
 from datetime import datetime
-from types import SimpleNamespace
 
 from ._content import MARKER_PREFIX, Content
 from ._database import Database, Row
@@ -15,7 +13,6 @@ RECORD_ID = "'effect:' || coalesce(headers #>> '{$idem_send,idempotency_key}', i
 LONGEST_EXCERPT = 160
 # It follows the record's id in an error. The format is that of outbox/unknown_outcomes.py.
 MAY_REPEAT = " is unknown. A runner may repeat"
-NAMED_RECORD = re.compile("outcome of (effect:.*?) is unknown")
 
 # If a restore has carried an attempt over, its fingerprint says when it really began.
 CARRIED_START = """
@@ -41,14 +38,6 @@ OUTGOING = f"""
         (parked OR strpos(error, record_id || '{MAY_REPEAT}') = 0))
     ORDER BY stored_at"""
 
-# A monitor cannot read the outbox, but an effect's error is that of its outgoing message.
-CAUSES_OF_ERRORS = """
-    SELECT error, idem_cause(error) AS cause FROM unnest(%(errors)s::text[]) error"""
-
-PARKED_ERRORS = f"""
-    SELECT consumer, error FROM idem_attention
-    WHERE entry = 'unsent' AND state = 'parked' AND {OF_CONSUMER}"""
-
 # OFFSET makes it a lookup for each id. A join could read every record.
 UNFINISHED = f"""
     SELECT wanted.consumer, id, attempt, coalesce(carried_start, received_at) AS since, lease_until,
@@ -57,7 +46,7 @@ UNFINISHED = f"""
         SELECT attempt, received_at, lease_until, {CARRIED_START} AS carried_start
         FROM idem_inbox
         WHERE consumer = wanted.consumer AND message_id = wanted.id
-          AND state NOT IN ('completed', 'abandoned') OFFSET 0) record"""
+          AND state NOT IN ('completed', 'abandoned', 'stored') OFFSET 0) record"""
 
 EXCERPTS = """
     SELECT id::text, error, octet_length(body) AS size, substr(body, 1, %(limit)s) AS body,
@@ -87,7 +76,6 @@ class UnknownEffect:
     # None are known if they were deleted, a restore has lost them, or the role cannot read them.
     # Reprocessing adds another.
     messages: list[Row] = field(default_factory=list)
-    presumed_message: Row = None  # what a monitor can tell of the one that has failed
     excerpt: Excerpt | None = None
 
     @property
@@ -114,25 +102,6 @@ def _unfinished(database: Database, records: list[tuple[str, str]]) -> list[Row]
                          ids=[record_id for _, record_id in records])
 
 
-def named_in(error: str | None) -> str | None:
-    """The id of the effect's record that an outgoing message's error names."""
-    found = NAMED_RECORD.search(error or "")
-    return found[1] if found else None
-
-
-def _presume_messages(database: Database, consumer: str | None,
-                      effects: list[UnknownEffect]) -> None:
-    errors = list({effect.effect_error for effect in effects})
-    causes = {row.error: row.cause for row in database.rows(CAUSES_OF_ERRORS, errors=errors)}
-    parked = {(row.consumer, named_in(row.error))
-              for row in database.rows(PARKED_ERRORS, consumer=consumer)}
-    for effect in effects:
-        is_parked = (effect.consumer, effect.id) in parked
-        effect.presumed_message = SimpleNamespace(
-            consumer=effect.consumer, message_id=None, cause=causes[effect.effect_error],
-            is_parked=is_parked, is_due=not is_parked)
-
-
 def find(database: Database, consumer: str | None) -> list[UnknownEffect]:
     """The oldest come first."""
     expired = database.rows(EXPIRED, consumer=consumer)
@@ -147,8 +116,6 @@ def find(database: Database, consumer: str | None) -> list[UnknownEffect]:
         for row in outgoing:
             if effect := found.get((row.consumer, row.record_id)):
                 effect.messages.append(row)
-    elif with_errors := [each for each in found.values() if each.effect_error is not None]:
-        _presume_messages(database, consumer, with_errors)
     return sorted(found.values(), key=lambda effect: (effect.since, effect.consumer, effect.id))
 
 
@@ -160,19 +127,17 @@ def in_lock_order(effects: list[UnknownEffect]) -> list[UnknownEffect]:
 
 def failed_messages(effects: list[UnknownEffect]) -> list[Row]:
     """Their outgoing messages that idem_causes counts."""
-    return [row for effect in effects for row in [*effect.messages, effect.presumed_message]
-            if row and row.cause is not None]
+    return [row for effect in effects for row in effect.messages if row.cause is not None]
 
 
 def other_entries(effects: list[UnknownEffect]) -> dict[str, list[str]]:
     """The parameters of IS_NOT_AN_UNKNOWN_EFFECT.
 
-    idem_attention can also list an effect as an attempt that is taking long, and as an outgoing
-    message that nothing has tried, because a process that died has stored no error.
+    idem_attention can also list an effect as an attempt that is taking long. And what its incoming
+    message has sent can be listed as untried, although it only waits for that decision.
     """
     entries = [(effect.consumer, effect.id) for effect in effects if effect.lease_until]
-    entries += [(row.consumer, row.message_id)
-                for effect in effects for row in effect.messages if row.cause is None]
+    entries += [(row.consumer, row.message_id) for effect in effects for row in effect.messages]
     return {"consumers": [consumer for consumer, _ in entries],
             "ids": [message_id for _, message_id in entries]}
 

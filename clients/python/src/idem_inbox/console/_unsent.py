@@ -1,4 +1,4 @@
-"""What skipping or dismissing a message's entry "unsent" would delete."""
+"""What skipping a message's entry "unsent" would delete."""
 from ._content import OF_MESSAGE
 from ._database import Database, Row
 
@@ -10,16 +10,10 @@ SHOWN = f"""
     WHERE {OF_MESSAGE} AND stored_at >= since AND idem_error_text(error) = shown
     ORDER BY stored_at LIMIT 1"""
 
-UNTRIED = f"SELECT count(*) FROM idem_outbox WHERE {OF_MESSAGE} AND error IS NULL"
-
 
 def shown_failure(database: Database, message: dict[str, str]) -> Row:
     """The outgoing message whose error idem_attention shows, or None."""
     return database.row(SHOWN, **message)
-
-
-def count_untried(database: Database, message: dict[str, str]) -> int:
-    return int(database.row(UNTRIED, **message).count) if database.reads_contents else 0
 
 
 def is_stored(database: Database, outgoing_id: str) -> bool:
