@@ -237,5 +237,7 @@ def live_through(day: Day, consumer: Any) -> str:
         rows = consumer.rows(message)
         if consumer.rows(f"{message}-other") not in ([], WHOLE):
             return "the other message is damaged"
-        return "safe" if rows == WHOLE else "doubled" if len(rows) > 2 else "half" if rows else "lost"
+        if rows == WHOLE:
+            return "safe"
+        return "doubled" if len(rows) > 2 else "half" if rows else "lost"
     return "never acknowledged"
