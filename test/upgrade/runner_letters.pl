@@ -33,8 +33,10 @@ sub check
 	my $app = sub { return as($node, 'app', $database, "@_") };
 
 	is( $app->('BEGIN;', claim_sql('idem_claim', 'received,delayed,leased,unreported'),
-			claim_sql('idem_claim', 'corrected,new headers,stale,dismissed,killer'), 'ROLLBACK'),
-		'claimed duplicate', "$database: a copy may replace a received letter, but no correction and no parked one");
+			claim_sql('idem_claim', 'corrected,new headers,stale,dismissed'), 'ROLLBACK'),
+		'claimed duplicate', "$database: a copy may replace a received letter, but no correction");
+	is($app->(claim_sql('idem_claim', 'killer')), 'duplicate', "$database: no copy runs the letter that the release has parked")
+	  if $database !~ /_released$/;
 
 	is( $app->($take),
 		'corrected|new|{"v": 1}|1|t new headers|old|{"v": 2}|1|t '

@@ -78,6 +78,9 @@ sub check_letters
 {
 	my ($database, $is_updated) = @_;
 	my $app = sub { return as($node, 'app', $database, "@_") };
+
+	# The release itself lets a copy run a parked letter whose record was forgotten.
+	local $letters{forgotten}[1] = $is_updated ? $letters{forgotten}[1] : 'claimed';
 	my ($copies, $outcomes) = letters_with(1);
 	my ($due, $retries) = letters_with(2);
 	my $take = $is_updated ? q{idem_retry_take('c', 100)} : q{idem_retry_next('c', 100)};
