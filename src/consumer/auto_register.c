@@ -65,7 +65,10 @@ idem_choose_auto_register(PG_FUNCTION_ARGS)
 				 errmsg("permission denied to choose whether unknown consumers are accepted"),
 				 errhint("Call it as the database's owner.")));
 
-	/* An update calls this as a superuser, who must run no code of a lesser owner. */
+	/*
+	 * An update calls this as a superuser, who must run no code of a lesser
+	 * owner.
+	 */
 	idem_become_owner(&caller, idem_catalog()->owner, SECURITY_RESTRICTED_OPERATION);
 	idem_manifest_replace_registered_only(!PG_GETARG_BOOL(0));
 	idem_leave_owner(&caller, false);

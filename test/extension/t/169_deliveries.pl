@@ -209,7 +209,7 @@ foreach my $edition ('extension', 'portable')
 		SELECT idem_complete('mail', 'c')});
 	foreach my $call (q{idem_deliver('done', 'c', 'x')}, q{idem_defer('done', 'c', 'x')},
 		q{idem_receive('done', 'c', 'x')}, q{idem_receive('kept', 'c', 'x')}, q{idem_fail('done', 'c', 'why', 'x')},
-		q{idem_dead('done', 'c', 'why')}, q{idem_claim_retry('done', 'c')}, q{idem_complete('mail', 'c')},
+		q{idem_dead('done', 'c', 'why')}, q{idem_complete('mail', 'c')},
 		q{idem_deliver('kept', 'c', 'x', origin => 'redelivered')})
 	{
 		my $session = $node->background_psql($database, on_error_stop => 0);

@@ -17,6 +17,7 @@ use Test::More;
 my @inbox_calls = (
 	[ 'idem_accept_load()', 'f' ],
 	[ "idem_age('1 day')", '' ],
+	[ 'idem_auto_register(true)', 't' ],
 	[ 'idem_autostart_worker(false)', '' ],
 	[ 'count(*) FROM idem_check()', '0' ],
 	[ "idem_grant('app', 'monitor')", '' ],

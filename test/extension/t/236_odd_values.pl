@@ -54,6 +54,7 @@ my @rows = (
 		before => "SELECT idem_complete('effect:begun', 'mine');", commits => 1 ],
 
 	[ "idem_age('1 day')", '', as_owner => 1 ],
+	[ 'idem_auto_register(true)', 't', as_owner => 1 ],
 	[ 'idem_autostart_worker(false)', '', as_owner => 1 ],
 	[ "idem_grant('app', 'monitor')", '', as_owner => 1 ],
 	[ "idem_set_min_retention('30 days'), idem_get_retention('mine')", '|30 days',
@@ -125,6 +126,7 @@ my @exceptions = pairs(
 	'fingerprint payload' => { null => $null, any_text($plain) },
 	'short_id id' => { null => $null, empty => only_answers(''), long => only_answers(qr/^idem-sha256:[\da-f]{64}$/) },
 
+	'auto_register allowed' => { null => $plain },
 	'claim fingerprint' => { null => stores(fingerprint => 'null') },
 	'claim\w* max_wait' => { null => $plain },
 	'claim_many message_ids(\+fingerprints)?|claim_positions stream_positions' => { empty => only_answers('0') },
