@@ -7,7 +7,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../support", $FindBin::RealBin;
 use IdemPortable;
-use IdemRelease qw(as copy_of dump_of is_served restore switch_to_this_build);
+use IdemRelease qw(as copy_of dump_of is_served release_before restore switch_to_this_build);
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -20,7 +20,13 @@ my %install = (
 	portable => slurp_file("$ENV{RELEASE_DIR}/src/portable/idem_inbox.sql"));
 my %update = (extension => 'ALTER EXTENSION idem_inbox UPDATE', portable => IdemPortable::script());
 
+# Version 2.0 has retired idem_retry_next().
+my $has_retry_next = release_before('2.0');
+my $states = slurp_file("$FindBin::RealBin/states.sql");
+$states =~ s/idem_retry_next\('c'\)/idem_retry_take('c', 1, '0')/g unless $has_retry_next;
+
 # The released columns.  When a held message is looked at again is left to the new version.
+# Before 3.0, the record of an open letter was called completed.
 my $contents = q{
 	SELECT fact FROM (
 		SELECT (reason, message_id, consumer, since, attempt, deliveries, role, error, payload,
@@ -30,7 +36,7 @@ my $contents = q{
 						  due_at, body, headers)::text FROM idem_dead_letters
 		UNION ALL SELECT (id, consumer_id, message_id, stored_at, destination, body, headers, stream,
 						  stream_position, failures, error, parked)::text FROM idem_outbox
-		UNION ALL SELECT (consumer, message_id, state, received_at, completed_at, attempt,
+		UNION ALL SELECT (consumer, message_id, replace(state, 'stored', 'completed'), received_at, completed_at, attempt,
 						  fingerprint, result)::text FROM idem_inbox
 		UNION ALL SELECT (stream, consumer, stream_position)::text FROM idem_streams
 		UNION ALL SELECT (resolved_at, consumer, message_id, action)::text FROM idem_resolution
@@ -83,7 +89,7 @@ sub check_letters
 	local $letters{forgotten}[1] = $is_updated ? $letters{forgotten}[1] : 'claimed';
 	my ($copies, $outcomes) = letters_with(1);
 	my ($due, $retries) = letters_with(2);
-	my $take = $is_updated ? q{idem_retry_take('c', 100)} : q{idem_retry_next('c', 100)};
+	my $take = $is_updated || !$has_retry_next ? q{idem_retry_take('c', 100)} : q{idem_retry_next('c', 100)};
 	my @replayable = ('forgotten', 'last try', 'parked', 'payload');
 
 	is( as($node, 'NONE', $database, q{
@@ -173,7 +179,7 @@ sub check
 sub lose_wake_up
 {
 	my ($database) = @_;
-	my $confirm = q{SELECT idem_sent(ARRAY[id]) FROM idem_unsent('m', 'lost') WHERE body =};
+	my $confirm = q{SELECT idem_sent(ARRAY[id]) FROM idem_outbox JOIN idem_consumer USING (consumer_id) WHERE name = 'lost' AND body =};
 	my $session = $node->background_psql($database);
 
 	$session->query_safe("BEGIN; $confirm '1'");
@@ -193,7 +199,7 @@ foreach my $edition (sort keys %install)
 {
 	$node->safe_psql('postgres', "CREATE DATABASE $edition");
 	$node->safe_psql($edition, $_)
-	  foreach $install{$edition}, slurp_file("$FindBin::RealBin/states.sql");
+	  foreach $install{$edition}, $states;
 	lose_wake_up($edition);
 	# A dump then names every routine of the release, private ones included.
 	$node->safe_psql($edition, 'GRANT EXECUTE ON ALL ROUTINES IN SCHEMA public TO trusted');
