@@ -50,7 +50,7 @@ BEGIN
 			   WHERE consumer_id = c.consumer_id AND (ids IS NULL OR message_id = ANY (ids))) THEN
 		RAISE object_not_in_prerequisite_state USING
 			MESSAGE = format('cannot erase unsent messages of consumer "%s"', consumer),
-			HINT = 'Wait until they are published, or delete them with idem_settle(), entry ''unsent'' and action ''discard''.';
+			HINT = 'Wait until they are published, or delete them with idem_settle(), entry ''unsent'' and action ''discard''. Settle an effect whose outcome is unknown with ''done'' or ''redo''.';
 	ELSIF unfinished THEN
 		RAISE object_not_in_prerequisite_state USING
 			MESSAGE = format('cannot erase unfinished attempts of consumer "%s"', consumer),

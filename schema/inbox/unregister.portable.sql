@@ -49,7 +49,7 @@ BEGIN
 	END IF;
 	IF EXISTS (SELECT FROM @schema@.idem_outbox WHERE consumer_id = c.consumer_id) THEN
 		RAISE object_not_in_prerequisite_state USING MESSAGE = format('consumer "%s" has unsent messages', consumer),
-			HINT = 'Wait until they are published, or delete them with idem_settle(), entry ''unsent'' and action ''discard''.';
+			HINT = 'Wait until they are published, or delete them with idem_settle(), entry ''unsent'' and action ''discard''. Settle an effect whose outcome is unknown with ''done'' or ''redo''.';
 	END IF;
 	IF unfinished IS NOT TRUE AND (
 		EXISTS (SELECT FROM @schema@.idem_letter WHERE consumer_id = c.consumer_id AND settled_at IS NULL) OR
