@@ -106,7 +106,7 @@ foreach my $edition ('extension', 'portable')
 		qr/not set up for Citus.*HINT: .*SELECT public.idem_use_citus\(\)/s, "until then, it refuses $_")
 	  foreach "idem_claim('x', 'c')", "idem_claim('x', 'c', max_wait => '1 s')",
 	  "idem_claim_strict('x', 'c')", "idem_claim_many(ARRAY['x', 'y'], 'c')",
-	  "idem_claim_position('x', 1, 'c')", "idem_claim_positions('x', '{1, 2}', 'c')",
+	  "idem_claim_position('x', 0, 'c')", "idem_claim_positions('x', '{0, 1}', 'c')",
 	  "idem_claim_in_order('x', 'c', 'k')", "idem_deliver('x', 'c', 'x')", "idem_begin('x', 'c')";
 	is(error_of("SELECT idem_setup('{d}', guards => false), idem_import('x', 'd')"), '', 'but a migration may call it last');
 

@@ -51,8 +51,8 @@ sql("SELECT idem_begin('b-2', 'answers')");
 sql("SELECT idem_begin('b-2', 'answers')");
 sql("SELECT idem_takeover('b-2', 'answers')");
 sql("SELECT idem_takeover_next('answers')");
-sql("SELECT idem_complete('b-2', 'answers', attempt => 2)");
-sql("SELECT idem_complete('b-2', 'answers', attempt => 2)");
+sql("SELECT idem_complete('b-2', 'answers', attempt => 3)");
+sql("SELECT idem_complete('b-2', 'answers', attempt => 3)");
 sql("SELECT idem_abandon('b-1', 'answers')");
 sql("SELECT outcome FROM idem_claim_many('{m-1,m-4,m-5,m-4}', 'answers')");
 is( stats("'answers'"),
