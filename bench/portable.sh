@@ -15,6 +15,7 @@ complete="SELECT portable.idem_complete()"
 # Label, kind of argument, the portable edition's statements, and the plain one.
 calls=(
     "new|new|$claim; $complete|$insert"
+    "new, completed by id|new|$claim; ${complete%)}ID, '$consumer')|$insert"
     "duplicate|duplicate|$claim|$insert"
     "new, with \`max_wait\`|new|${claim%)}, max_wait => '1 s'); $complete|$insert"
     "new uuid, with the fingerprint of a short text|uuid|${claim%)}, portable.idem_fingerprint(ID::text)); $complete|$insert"

@@ -46,7 +46,8 @@ BEGIN
 	IF action = 0 THEN
 		PERFORM idem_forget(id, consumer);
 	ELSIF action = 1 THEN
-		PERFORM idem_dead(id, consumer, 'unreadable');
+		PERFORM idem_dead(id, consumer, 'unreadable')
+		WHERE NOT EXISTS (SELECT FROM idem_status(id, consumer) WHERE state IN ('in_progress', 'needs_reconciliation'));
 	ELSIF action = 2 AND EXISTS (SELECT FROM pg_proc WHERE proname = 'idem_receive') THEN
 		-- A message that has had a two-phase attempt cannot be stored.
 		PERFORM idem_receive(id, consumer, body => 'x')

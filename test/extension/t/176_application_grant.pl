@@ -65,7 +65,7 @@ sub set_up
 sub answers
 {
 	my ($role, $consumer) = @_;
-	my @calls = (q{idem_claim('new', :c)}, q{idem_claim('old', :c)}, q{idem_claim_position('s', 2, :c)}, q{idem_seen('old', :c)});
+	my @calls = (q{idem_claim('new', :c)}, q{idem_claim('old', :c)}, q{idem_claim_position('s', 2, :c, after => -1)}, q{idem_seen('old', :c)});
 	my (undef, @answers) = IdemPortable::answers($node, $database,
 		"\\set c '''@{[ $consumer // 'inventory' ]}'''\n\\t on\nSET SESSION AUTHORIZATION $role;",
 		map { "BEGIN; SELECT $_; ROLLBACK;" } @calls);

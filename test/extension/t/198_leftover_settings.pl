@@ -1,5 +1,5 @@
 # limits.md lists the settings to reset before a dump of a database that has left the extension.
-# They must be those that the documented installations store, and the row's remedy must be enough.
+# They must be those that the documented installation has stored until 2.0, and the row's remedy must be enough.
 #
 # Tags: slow
 
@@ -18,7 +18,8 @@ use Test::More;
 my $node = IdemTest::new_node('main', extension => 0);
 
 $node->safe_psql('postgres', 'CREATE ROLE master LOGIN CREATEDB; CREATE DATABASE shop OWNER master');
-$node->safe_psql('shop', example('docs/start/production.md', 'install'));
+$node->safe_psql('shop', example('docs/start/production.md', 'install') =~ s/idem_inbox SCHEMA inbox\K/ VERSION '2.0'/r);
+$node->safe_psql('shop', 'ALTER EXTENSION idem_inbox UPDATE');
 $node->safe_psql('shop', q{BEGIN; SELECT inbox.idem_register('c'); SELECT inbox.idem_claim('m', 'c'); SELECT inbox.idem_complete('m', 'c'); COMMIT});
 {
 	local $ENV{PGOPTIONS} = '-c search_path=inbox';

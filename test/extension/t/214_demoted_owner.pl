@@ -32,6 +32,7 @@ my $functions_of_app = q{SELECT oid::regprocedure FROM pg_proc WHERE proowner = 
 # Before 1.16, an update left its new objects to the role that ran it.
 my $leave_to_admin = q{
 	ALTER VIEW idem_lines OWNER TO admin;
+	ALTER VIEW idem_streams OWNER TO admin;
 	ALTER VIEW idem_ordering_keys OWNER TO admin;
 	ALTER VIEW idem_inbox_private._idem_senders OWNER TO admin;
 	ALTER FUNCTION idem_set_min_retention OWNER TO admin;
@@ -161,7 +162,7 @@ like($privileges, qr/^SET SESSION AUTHORIZATION ops;.*^REVOKE SELECT \N* FROM pg
 IdemTest::same_lines(dumped_privileges(), $privileges, 'the repair changes none of its lines');
 restores('after the repair');
 
-# The update has to leave the early views alone while the relays can use them.
+# The update has to leave the early views alone that it need not lock.
 foreach my $case ([ 'a superuser', $promote, 'admin deploy' ], [ 'demoted', $demote, 'deploy' ])
 {
 	my ($name, $change, $expected) = @$case;
@@ -169,7 +170,7 @@ foreach my $case ([ 'a superuser', $promote, 'admin deploy' ], [ 'demoted', $dem
 	install($last, $leave_to_admin, q{SELECT idem_setup('{orders}', guards => false)}, $change);
 	my $consumer = $node->background_psql('shop', extra_params => [ '-U', 'app' ]);
 	$consumer->query_safe(q{BEGIN; SELECT idem_deliver('open', 'orders', 'x'), idem_enqueue_text('orders', 'billing', 'x')});
-	$consumer->query_safe(q{SELECT idem_take('orders'); SELECT idem_unsent_lease('orders'); TABLE idem_backlog}) if $change eq $promote;
+	$consumer->query_safe(q{SELECT idem_take('orders'); SELECT idem_unsent_lease('orders')}) if $change eq $promote;
 	as('admin', "SET lock_timeout = '1s'; $update");
 	is($consumer->query_safe('SELECT idem_done(); COMMIT'), 't', "the owner is $name: the update waits for no consumer");
 	is(as('admin', $owners), $expected, "and leaves the objects with: $expected");
@@ -195,8 +196,8 @@ install($last, 'ALTER TABLE idem_letter OWNER TO app; ALTER FUNCTION idem_claims
 is(as('admin', "$functions_of_app; SELECT tablename FROM pg_tables WHERE tableowner = 'app'") =~ s/\(.*//r,
 	"idem_claims\nidem_letter", "what a lesser role controls does not become the owner's");
 
-# The remedy for what no update repairs.  The role is dropped afterwards.
-install($last, $leave_to_admin, $update, q{SELECT idem_setup('{orders}', guards => false)}, $demote);
+# The remedy for what an update has not repaired.  The role is dropped afterwards.
+install($last, $update, $leave_to_admin, q{SELECT idem_setup('{orders}', guards => false)}, $demote);
 like(($node->psql('shop', 'TABLE idem_backlog'))[2], qr/permission denied/,
 	"a later demotion locks the owner out of an early update's view");
 $privileges = dumped_privileges();

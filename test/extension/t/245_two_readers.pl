@@ -32,7 +32,7 @@ is(block_formats($node, 'updated'), '{1,2}', 'there are blocks of both formats')
 check_same_move($node, 'updated', 'both formats');
 is($node->safe_psql('without_library', q{
 		SELECT count(*) > 1500, count(fingerprint) > 300, count(result) > 300, bool_or(dead_letter), count(DISTINCT state) FROM idem_inbox}),
-	't|t|t|t|4', 'the comparison covers many records, in every state');
+	't|t|t|t|5', 'the comparison covers many records, in every state');
 
 my $maintain = 'SELECT idem_maintain();' x 20;
 $node->safe_psql('updated', "SELECT idem_pack(); $maintain SELECT idem_age('15 days'); $maintain");
