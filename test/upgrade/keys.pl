@@ -39,7 +39,8 @@ sub check
 		'needs_reconciliation', "$database: the effect is not repeated blindly");
 	is(as($node, 'operator', $database, "SELECT idem_settle('$charge', 'c', 'attempt 1', 'complete')"),
 		't', "$database: an operator settles it");
-	is($app->(($publish) x 3), 'charge|{"idempotency_key": "order/1"}|1 receipt||1', "$database: its claim drains in order");
+	my $perform = $publish =~ s/idem_unsent_take.*/idem_unsent_ready('order', 'c');/r;
+	is($app->('SET idem.effects = on;', ($perform) x 3), 'charge|{"idempotency_key": "order/1"}|1 receipt||1', "$database: its claim drains in order");
 	return;
 }
 

@@ -8,7 +8,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../support", $FindBin::RealBin;
 use IdemPortable;
-use IdemRelease qw(as copy_of dump_of is_served restore switch_to_this_build);
+use IdemRelease qw(as copy_of dump_of is_served release_before restore switch_to_this_build);
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -25,11 +25,12 @@ $install{portable} = slurp_file("$ENV{RELEASE_DIR}/src/portable/idem_inbox.sql")
 sub fill_sql
 {
 	my ($round) = @_;
+	my $dismiss = release_before('2.0') ? "idem_resolve('$round-dismissed', 'c', 'dismiss')" : "idem_settle('$round-dismissed', 'c', 'letter', 'dismiss')";
 	my $sql = qq{
 		SELECT idem_dead(id, 'c', 'no address', to_jsonb(id))
 		FROM unnest('{$round-replayed,$round-resent,$round-dismissed,$round-processed}'::text[]) id;
 		SELECT idem_dead('$round-empty', 'c', 'no payload');
-		SELECT idem_resolve('$round-dismissed', 'c', 'dismiss'), idem_forget('$round-processed', 'c');
+		SELECT $dismiss, idem_forget('$round-processed', 'c');
 		SELECT idem_claim('$round-processed', 'c');
 		SELECT idem_claim('$round-reused', 'c', 'first');
 		SELECT idem_claim('$round-reused', 'c', 'second');};

@@ -14,9 +14,11 @@ use Test::More;
 
 my $node = IdemTest::new_node('main', extension => 0);
 my $released = slurp_file("$ENV{RELEASE_DIR}/src/portable/idem_inbox.sql");
+
+# Before 3.0, the record of an open letter was called completed.
 my $contents = q{
 	SELECT fact FROM (
-		SELECT (consumer, message_id, state, received_at, completed_at, attempt,
+		SELECT (consumer, message_id, replace(state, 'stored', 'completed'), received_at, completed_at, attempt,
 				lease_until, fingerprint, result)::text FROM idem_inbox
 		UNION ALL SELECT (consumer_id, name, retention, lease, owner, renew)::text FROM idem_consumer
 		UNION ALL SELECT (reason, message_id, consumer, since, error, payload)::text FROM idem_attention

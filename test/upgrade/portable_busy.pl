@@ -25,7 +25,7 @@ sub use_database
 	$node->safe_psql($database, $released . q{
 		SELECT idem_register('c');
 		SELECT idem_claim('old', 'c', 'content'), idem_finish('1');
-		SELECT idem_begin('running', 'c'), idem_claim_position('known', 1, 'c')});
+		SELECT idem_begin('running', 'c'), idem_claim_position('known', 1, 'c', after => -1), idem_finish()});
 	return $database;
 }
 

@@ -17,8 +17,11 @@ my $node = IdemTest::new_node('main', extension => 0,
 	conf => [ slurp_file("$ENV{RELEASE_DIR}/load.conf"), 'search_path = inbox', 'autovacuum = off', 'log_statement = none' ]);
 # Version 1.2 packed even the text of SQL_ASCII.
 my @databases = qw(utf8 latin1 sql_ascii);
+
+# Before 3.0, the record of an open letter was called completed.
 my $records = q{
-	SELECT consumer, message_id, state, received_at, completed_at, attempt, lease_until, fingerprint, result FROM idem_inbox;
+	SELECT consumer, message_id, replace(state, 'stored', 'completed'), received_at, completed_at, attempt, lease_until, fingerprint, result
+	FROM idem_inbox;
 	SELECT consumer, message_id, error, payload, since FROM idem_dead_letters WHERE consumer IS NOT NULL};
 my %released;
 
