@@ -164,6 +164,7 @@ foreach my $edition (sort keys %install)
 
 # Before 1.3, the record of an open letter expired like any other, and a claim did not
 # settle the letter.  Here no retry loop or replay touches the letters first.
+# A copy runs only a letter without a payload.
 foreach my $edition (sort keys %install)
 {
 	my $restored = restore($node, "${edition}_expired", $dumps{$edition});
@@ -176,15 +177,15 @@ foreach my $edition (sort keys %install)
 		my $maintain = $database eq 'extension_expired' ? "SELECT idem_maintain() \\gset\n" x 12 : '';
 
 		is( as($node, 'NONE', $database, qq{
-				SELECT idem_forget('old-resent', 'c'); SELECT idem_claim('old-resent', 'c');
-				$maintain SELECT count(*) FROM idem_attention WHERE message_id = 'old-resent'}),
+				SELECT idem_forget('old-empty', 'c'); SELECT idem_claim('old-empty', 'c');
+				$maintain SELECT count(*) FROM idem_attention WHERE message_id = 'old-empty'}),
 			't claimed 0', "$database: the first claim settles a letter");
 		$node->safe_psql($database,
 			"SELECT idem_maintain(), idem_pack();\nSELECT idem_age('10 days');\n" x 4
 			  . "SELECT idem_maintain();\n" x 12);
 		is( as($node, 'NONE', $database, q{
 				SELECT idem_seen('old-reused', 'c'), idem_claim('old-replayed', 'c');
-				SELECT idem_replay('c', ARRAY['old-replayed', 'recent-replayed', 'old-resent']);
+				SELECT idem_replay('c', ARRAY['old-replayed', 'recent-replayed', 'old-empty']);
 				SELECT idem_claim_retry('old-replayed', 'c'); SELECT idem_claim_retry('old-replayed', 'c');
 				SELECT idem_claim('old-replayed', 'c')}),
 			'f|duplicate 2 claimed duplicate duplicate',
