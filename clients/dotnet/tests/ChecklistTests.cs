@@ -91,7 +91,7 @@ public abstract class ChecklistTests(Edition edition) : EditionTests(edition)
     public async Task A_position_in_one_round_trip()
     {
         await Register(Name);
-        await Client.ProcessPositionAtOnceAsync(new("orders/0", 1, Name, null),
+        await Client.ProcessPositionAtOnceAsync(new("orders/0", 1, Name, -1),
             [new(Edition.Insert(Name, 1)), new($"SELECT {Edition.Quoted}.idem_complete()")]);
         Assert.Equal("1", await Orders());
     }

@@ -110,7 +110,7 @@ public abstract class NpgsqlOptionTests(Edition edition) : RunnerBase(edition)
             (await client.ProcessBatchAsync([new(1, Name), new(2, Name)], (_, _) => Task.CompletedTask)).Select(each => each.Outcome));
         Assert.Equal(Outcome.Claimed, await client.ActAsync(new(3, Name), () => Task.CompletedTask, wasDone: null));
         Assert.True(await client.DeadLetterAsync(new(4, Name), "é", Headers));
-        Assert.Equal([Outcome.Claimed], await client.ProcessPositionsAsync([new("é", 1, Name, null)], (_, _) => Task.CompletedTask));
+        Assert.Equal([Outcome.Claimed], await client.ProcessPositionsAsync([new("é", 1, Name, -1)], (_, _) => Task.CompletedTask));
         Assert.Equal(1, await client.GetPositionAsync("é", Name));
 
         await client.ProcessAsync(new(5, Name),

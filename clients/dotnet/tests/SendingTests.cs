@@ -39,9 +39,9 @@ public abstract class SendingTests(Edition edition) : EditionTests(edition)
         return await (with switch
         {
             "Npgsql" => Client.ProcessAsync(new(7, Name), (_, outbox) => work(outbox), Publish),
-            "Npgsql position" => Client.ProcessPositionAsync(new("s", 7, Name, null), (_, outbox) => work(outbox), Publish),
+            "Npgsql position" => Client.ProcessPositionAsync(new("s", 7, Name, -1), (_, outbox) => work(outbox), Publish),
             "EF Core" => context.ProcessAsync(new(7, Name), work, Publish),
-            _ => context.ProcessPositionAsync(new("s", 7, Name, null), work, Publish),
+            _ => context.ProcessPositionAsync(new("s", 7, Name, -1), work, Publish),
         });
     }
 

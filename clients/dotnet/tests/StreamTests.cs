@@ -64,9 +64,9 @@ public abstract class StreamTests(Edition edition) : EditionTests(edition)
     [Fact]
     public async Task A_poll_with_a_poison_message()
     {
-        await Assert.ThrowsAsync<IOException>(() => Poll(At(12), At(13), At(14)));
+        await Assert.ThrowsAsync<IOException>(() => Poll(At(12, after: -1), At(13), At(14)));
         Assert.Equal(Outcome.OutOfOrder, await Client.DeadLetterPositionAsync(At(13, after: 12), "poison"));
-        Assert.Equal([Outcome.Claimed], await Poll(At(12)));
+        Assert.Equal([Outcome.Claimed], await Poll(At(12, after: -1)));
         Assert.Equal(Outcome.Claimed, await Client.DeadLetterPositionAsync(At(13, after: 12), "poison", "{}"));
         Assert.Equal([Outcome.Duplicate, Outcome.Duplicate, Outcome.Claimed], await Poll(At(12), At(13), At(14)));
         Assert.Equal(("12 14", "orders/0@13 given up"), (await Orders(), await Attention()));
@@ -79,7 +79,7 @@ public abstract class StreamTests(Edition edition) : EditionTests(edition)
         await Assert.ThrowsAsync<PostgresException>(() => Poll(At(2), At(1)));
         await Assert.ThrowsAsync<ArgumentException>(() => Poll(At(1), At(3, after: 2)));
         await Assert.ThrowsAsync<ArgumentException>(() => Poll(At(1), At(2) with { Stream = "orders/1" }));
-        await Assert.ThrowsAsync<InvalidOperationException>(() => Client.ProcessPositionsAsync([At(1), At(2)], (connection, i) =>
+        await Assert.ThrowsAsync<InvalidOperationException>(() => Client.ProcessPositionsAsync([At(1, after: -1), At(2)], (connection, i) =>
             i == 0 ? new NpgsqlCommand("ROLLBACK", connection).ExecuteNonQueryAsync() : Reserve(connection, i)));
         Assert.Equal((null, ""), (await Client.GetPositionAsync("orders/0", Name), await Orders()));
     }

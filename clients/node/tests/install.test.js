@@ -29,20 +29,20 @@ test('replicas install together, and leave a newer inbox alone', async (t) => {
 
 test("the installer's warnings reach the process, from a pool or a client", async (t) => {
   const server = new Pool({ database: 'postgres' });
-  await server.query('CREATE DATABASE renamed');
-  const pool = new Pool({ database: 'renamed' });
+  await server.query('CREATE DATABASE two_inboxes');
+  const pool = new Pool({ database: 'two_inboxes' });
   const client = await pool.connect();
   t.after(async () => {
     client.release();
     await pool.end();
-    await server.query('DROP DATABASE renamed');
+    await server.query('DROP DATABASE two_inboxes');
     await server.end();
   });
   const { mock } = t.mock.method(process, 'emitWarning', () => {});
 
   await install(pool, 'inbox');
   assert.equal(mock.callCount(), 0);
-  await pool.query('ALTER SCHEMA inbox RENAME TO moved');
+  await pool.query('DROP SCHEMA inbox CASCADE; CREATE EXTENSION idem_inbox');
   for (const database of [pool, client]) {
     mock.resetCalls();
     await install(database, 'inbox');

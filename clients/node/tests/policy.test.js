@@ -68,7 +68,7 @@ testDrivers('RetryLater holds back only what depends on it', async ({ inbox }) =
   const at = (stream, position, after, body) => ({ stream, position, after, body });
   const results = await inbox().processBatch(
     [{ id: 'a' }, { id: 'b', body: 'later' }, { id: 'c' },
-      at('s', 0, null), at('s', '1', 0, 'later'), at('s', 2n, 1), at('t', 2n ** 62n, null)],
+      at('s', 0, null), at('s', '1', 0, 'later'), at('s', 2n, 1), at('t', 2n ** 62n, -1)],
     (_, { body }) => { if (body) throw new RetryLater(); });
   assert.deepEqual(verdicts(results), ['ack', 'retry', 'ack', 'ack', 'retry', 'retry', 'ack']);
   assert.deepEqual(await Promise.all([...'stu'].map((stream) => inbox().position(stream))),

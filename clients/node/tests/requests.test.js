@@ -43,7 +43,7 @@ for (const [name, open] of Object.entries(LIBRARIES)) {
       return Promise.all(bodies.map((body) => send(tx, consumer, 'out', body, { properties: { key: 'k' } })));
     });
     const published = new Map();
-    const publish = ({ id, body, headers, properties }) => published.set(id, [body, headers, properties.key]);
+    const publish = ({ id, body, headers, properties }) => { published.set(id, [body, headers, properties.key]); };
     await inbox({ publish }).sweep(0);
     assert.deepEqual(published, new Map(ids.map((id, i) => [id, [bodies[i], {}, Buffer.from('k')]])));
   });

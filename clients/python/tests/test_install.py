@@ -124,11 +124,11 @@ def test_a_rolled_back_application_starts_and_changes_nothing(database, schema):
 def test_the_installers_warnings_are_logged(database, caplog):
     install(database.watcher, "inbox")
     assert not caplog.records
-    database.watcher.execute("ALTER SCHEMA inbox RENAME TO moved")
+    database.watcher.execute("DROP SCHEMA inbox CASCADE; CREATE EXTENSION idem_inbox")
     install(database.watcher, "inbox")
     [record] = caplog.records
     assert record.levelname == "WARNING"
-    assert re.match("installing a second.*processed again.*uninstall.sql", record.getMessage())
+    assert re.match("installing a second.*processed once in each.*uninstall.sql", record.getMessage())
 
 
 def test_the_file_itself_still_refuses_a_newer_inbox(database):

@@ -130,7 +130,7 @@ def test_a_failing_hook_changes_nothing(rig, world):
 def test_the_round_trips_of_a_healthy_message(rig, world, monkeypatch):
     """The claim, the work, idem_finish() and COMMIT.
 
-    An ORM sends BEGIN by itself, and under SQLAlchemy the server confirms the commit.
+    An ORM sends BEGIN by itself, and under SQLAlchemy the server confirms the commit in a transaction.
     """
     monkeypatch.setattr("idem_inbox.runtime.interface.Activities.spawn", lambda *_: None)
     relay = Relay("127.0.0.1", int(require_pooler()))
@@ -142,7 +142,7 @@ def test_the_round_trips_of_a_healthy_message(rig, world, monkeypatch):
             before = relay.count_round_trips()
             rig.handle(Message(number, "x"))
             counts.append(relay.count_round_trips() - before)
-    expected = 6 if isinstance(rig, Sessions) else 5 if isinstance(rig, Atomic) else 4
+    expected = 8 if isinstance(rig, Sessions) else 5 if isinstance(rig, Atomic) else 4
     assert counts[10:] == [expected] * 10  # once the pool has connected
 
 
