@@ -303,7 +303,10 @@ class Check:
 
     def check_change(self, op, key, events, own):
         abandoned = self.is_backed(op, events, own, "abandon", "forget")
-        if op.answer == "!P0002" and not abandoned and \
+        # Without an attempt's number, a processed message may be another transaction's claim.
+        claim_of_another = op.verb == "complete" and op.attempt is None and \
+            self.is_backed(op, events, [], "claim", "complete")
+        if op.answer == "!P0002" and not abandoned and not claim_of_another and \
                 self.is_acknowledged(op, events, "claim", "begin"):
             self.found("a record that was lost for a while", f"{op.txn} " + self.story(key, events))
         if op.answer is False and not self.is_backed(op, events, own, "claim", "complete"):

@@ -55,6 +55,9 @@ MORE = (
      CLAIM + transaction("b.1", 20, ("forget", False)) + final("duplicate")),
     ("a record that was lost for a while",
      CLAIM + transaction("b.1", 20, ("seen", False)) + final("duplicate")),
+    ("a record that was lost for a while",
+     BEGIN + transaction("b.1", 20, ("complete", "!P0002"), how="refused", sqlstate="P0002")
+     + final("in_progress")),
     ("an answer that nothing stands behind",
      BEGIN + transaction("b.1", 20, ("complete", False, 1)) + final("in_progress")))
 
