@@ -128,7 +128,8 @@ def test_the_installers_warnings_are_logged(database, caplog):
     install(database.watcher, "inbox")
     [record] = caplog.records
     assert record.levelname == "WARNING"
-    assert re.match("installing a second.*processed once in each.*uninstall.sql", record.getMessage())
+    assert re.match("installing a second.*processed once in each.*uninstall.sql",
+                    record.getMessage())
 
 
 def test_the_file_itself_still_refuses_a_newer_inbox(database):

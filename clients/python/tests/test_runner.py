@@ -130,7 +130,8 @@ def test_a_failing_hook_changes_nothing(rig, world):
 def test_the_round_trips_of_a_healthy_message(rig, world, monkeypatch):
     """The claim, the work, idem_finish() and COMMIT.
 
-    An ORM sends BEGIN by itself, and under SQLAlchemy the server confirms the commit in a transaction.
+    An ORM sends BEGIN by itself, and under SQLAlchemy the server confirms the commit in a
+    transaction.
     """
     monkeypatch.setattr("idem_inbox.runtime.interface.Activities.spawn", lambda *_: None)
     relay = Relay("127.0.0.1", int(require_pooler()))
