@@ -1,4 +1,4 @@
-// Each kind of receiver in the table of IdemInbox.MassTransit's README, with and without the guards.
+// Each kind of receiver in the table of docs/packages/masstransit.md, with and without the guards.
 // The transport delivers every message twice.
 using System.Collections.Concurrent;
 using System.Data;

@@ -1,4 +1,4 @@
-// Each kind of receiver in the table of IdemInbox.Wolverine's README, with and without the guards. Equal messages share an id.
+// Each kind of receiver in the table of docs/packages/wolverine.md, with and without the guards. Equal messages share an id.
 using System.Collections.Concurrent;
 using System.ComponentModel.DataAnnotations.Schema;
 using IdemInbox;

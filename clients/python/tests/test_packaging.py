@@ -11,8 +11,7 @@ from manual import TOP, examples
 
 PROJECT = tomllib.loads((TOP / "clients/python/pyproject.toml").read_text())["project"]
 EXTRAS = PROJECT["optional-dependencies"]
-PAGES = [TOP / "README.md", TOP / "clients/python/README.md", TOP / "examples/python/README.md",
-         *TOP.glob("docs/**/*.md")]
+PAGES = [TOP / "README.md", TOP / "clients/python/README.md", *TOP.glob("docs/**/*.md")]
 
 
 def modules_of(extra):

@@ -35,8 +35,8 @@ with Runner("", "confirmations", confirm, effects={"email": effect}) as runner:
 """
 
 
-def example(name, page="docs/packages/side-effects.md"):
-    return subprocess.run([TOP / "test/support/example", page, name],
+def example(name):
+    return subprocess.run([TOP / "test/support/example", "docs/packages/side-effects.md", name],
                           cwd=TOP, capture_output=True, text=True, check=True).stdout
 
 
@@ -67,7 +67,7 @@ def provider(incident):
         threading.Thread(target=server.serve_forever, daemon=True).start()
         with subprocess.Popen(
             [SANDBOX / "debian/bin/python", "-c", RUNNER, str(len(ORDERS)),
-             example("mailer", "examples/python/README.md")],
+             example("mailer")],
             stdin=subprocess.PIPE, stderr=subprocess.DEVNULL,
             env={"PGHOST": str(SANDBOX), "PGDATABASE": DATABASE, "PGUSER": "app", "AMQP_URL": "",
                  "SMTP_HOST": f"127.0.0.1:{server.server_address[1]}"},

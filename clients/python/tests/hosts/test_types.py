@@ -121,7 +121,7 @@ def checked(tmp_path_factory, require):
     """Runs mypy once. Returns the programs, and each one's errors by line."""
     require("fastapi", "mypy")
     pages = [TOP / "README.md", TOP / "clients/python/README.md"]
-    pages += [TOP / "examples/python/README.md", TOP / "examples/tenants.md"]
+    pages += [TOP / "examples/tenants.md"]
     pages += sorted(TOP.glob("docs/**/*.md"))
     handlers = [each for page in pages for each in annotated(page)]
     programs = {
@@ -130,7 +130,7 @@ def checked(tmp_path_factory, require):
         "mistakes": MISTAKES,
         "sessions": SESSIONS,
         "values": VALUES,
-        "site_on_fastapi": example("examples/python/README.md", "fastapi").replace(
+        "site_on_fastapi": example("docs/packages/fastapi.md", "fastapi").replace(
             "from shop.mail import send_mail", "async def send_mail(mail: object) -> None: ...")}
     folder = tmp_path_factory.mktemp("types")
     for name, text in programs.items():

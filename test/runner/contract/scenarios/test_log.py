@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from harness import Gate, Mailer, Raise, eventually, expect, finish, scenario, wait_until
 
-PAGE = Path(__file__).parents[4] / "clients/LOG.md"
+PAGE = Path(__file__).parents[4] / "docs/packages/log.md"
 LANGUAGES = {"python": "Python", "asyncio": "Python", "node": "Node.js", "dotnet": ".NET"}
 
 
