@@ -1,4 +1,4 @@
--- An update must not repeat these; see update/assemble.awk.
+-- An update must not repeat these; see schema/update/assemble.awk.
 GRANT SELECT ON idem_attention TO pg_monitor;
 REVOKE ALL ON FUNCTION idem_grant(name, text), idem_reset(), idem_age(interval) FROM PUBLIC;
 REVOKE ALL ON FUNCTION idem_use_citus() FROM PUBLIC;

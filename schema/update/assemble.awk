@@ -1,7 +1,7 @@
 # Joins SQL files into one script of the extension:
 #
-#     awk -f update/assemble.awk FILE...                the installation
-#     awk -v update=VERSION -f update/assemble.awk FILE... STEP...
+#     awk -f schema/update/assemble.awk FILE...                the installation
+#     awk -v update=VERSION -f schema/update/assemble.awk FILE... STEP...
 #
 # The FILEs are those of schema/order.list, without the portable edition's.
 # An update takes its definitions from schema/ with these lines:
@@ -21,7 +21,7 @@
 # @replace leaves out GRANT and REVOKE.  On an existing object they would record
 # the users' grants as the extension's own, and pg_dump would omit those.
 #
-# @shared and @lock may be in any step, because update/every acts on them.  There,
+# @shared and @lock may be in any step, because schema/update/every acts on them.  There,
 # @locks@ becomes a JSON object with the lock mode of each relation, and
 # @created_functions@ the names of the functions that the update creates.  A line
 # @shared@ becomes the shared files, which must come before the steps among the

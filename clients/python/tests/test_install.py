@@ -1,4 +1,4 @@
-"""portable/prelude.sql, which all packages share: replicas, rollbacks and errors."""
+"""clients/prelude.sql, which all packages share: replicas, rollbacks and errors."""
 import re
 import time
 import uuid

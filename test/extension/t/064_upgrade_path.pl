@@ -65,7 +65,7 @@ foreach my $release ('1.0', $last)
 	my $updated = database_after($create, $update);
 
 	is(differences($updated), '', "update from $release")
-	  or diag 'A new or changed object needs a directive in update/X.Y/; see update/assemble.awk.';
+	  or diag 'A new or changed object needs a directive in schema/update/X.Y/; see schema/update/assemble.awk.';
 	is($node->safe_psql($updated, q{SELECT detail FROM idem_health() WHERE status <> 'ok' AND "check" <> 'maintenance'}),
 		'', 'idem_health() has no finding');
 

@@ -61,7 +61,7 @@ sub answer
 }
 
 $node->safe_psql('postgres', 'CREATE ROLE app');
-my $install = slurp_file(IdemPortable::path('portable/prelude.sql')) =~ s/\@target\@/NULL/r =~ s/\@script\@/$script/r;
+my $install = slurp_file(IdemPortable::path('clients/prelude.sql')) =~ s/\@target\@/NULL/r =~ s/\@script\@/$script/r;
 
 # pg_dump has all its locks before it writes, and keeps them while the pipe is full.
 open my $backup, '-|', 'pg_dump', $node->connstr('postgres') or die "cannot run pg_dump: $!";    ## no critic (RequireBriefOpen)

@@ -11,7 +11,7 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $script = IdemPortable::script();
-my ($joined) = run_command([ 'sh', IdemPortable::path('portable/join') ]);
+my ($joined) = run_command([ 'sh', IdemPortable::path('schema/join') ]);
 
 ok("$joined\n" eq $script, 'the file is current; if not, run "make portable"');
 unlike($script, qr/[?]/, 'no question mark, a parameter for knex, JDBC and others');

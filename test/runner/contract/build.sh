@@ -8,7 +8,7 @@ declare -A sources=(
     [python]=clients/python/src
     [node]="clients/node/src clients/node/package.json clients/node/tsconfig.json"
     [dotnet]="clients/dotnet/Directory.Build.props clients/dotnet/IdemInbox
-              clients/dotnet/IdemInbox.EntityFrameworkCore portable/idem_inbox.sql portable/prelude.sql"
+              clients/dotnet/IdemInbox.EntityFrameworkCore portable/idem_inbox.sql clients/prelude.sql"
 )
 
 node_modules="$node_client_tools $(node_dependencies 'kysely|drizzle-orm|@prisma/.*')"

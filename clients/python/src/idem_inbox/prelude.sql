@@ -1,1 +1,1 @@
-../../../../portable/prelude.sql
+../../../prelude.sql
