@@ -6,7 +6,7 @@ using Npgsql;
 
 namespace Packages;
 
-// An entry of test/runner/clients/errors.json, which the Python and Node.js packages also run.
+// An entry of clients/tests/packages/errors.json, which the Python and Node.js packages also run.
 public sealed record ErrorVector(Exception Error, string Judgment, bool IsConflict, int? After)
 {
     static readonly Dictionary<string, JsonNode> Entries =

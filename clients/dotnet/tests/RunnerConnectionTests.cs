@@ -1,4 +1,4 @@
-// What is particular to Npgsql's pools. The failovers are in test/runner/contract.
+// What is particular to Npgsql's pools. The failovers are in clients/tests/contract.
 using Dapper;
 using IdemInbox;
 using Npgsql;

@@ -1,4 +1,4 @@
-// How the runner starts, waits and logs. What all runners share is in test/runner/contract.
+// How the runner starts, waits and logs. What all runners share is in clients/tests/contract.
 using System.Security.Cryptography;
 using IdemInbox;
 

@@ -1,4 +1,4 @@
-// What is particular to a .NET runner's sending. The dispatcher's scenarios are in test/runner/contract.
+// What is particular to a .NET runner's sending. The dispatcher's scenarios are in clients/tests/contract.
 using System.Collections.Concurrent;
 using System.Diagnostics.Metrics;
 using Dapper;

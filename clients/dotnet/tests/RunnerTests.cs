@@ -1,4 +1,4 @@
-// What the runner does with one message, beyond test/runner/contract.
+// What the runner does with one message, beyond clients/tests/contract.
 // With EF Core, these also run through PgBouncer.
 using System.Collections.Concurrent;
 using Bookstore;

@@ -1,4 +1,4 @@
-// What is particular to .NET about a runner that does not poll. Its scenarios are in test/runner/contract.
+// What is particular to .NET about a runner that does not poll. Its scenarios are in clients/tests/contract.
 using IdemInbox;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Diagnostics.HealthChecks;

@@ -1,4 +1,4 @@
-// Runs test/runner/clients/scenarios.json, which the Python and Node.js packages also run. scenarios.sql has the format.
+// Runs clients/tests/packages/scenarios.json, which the Python and Node.js packages also run. scenarios.sql has the format.
 using System.Net.Sockets;
 using System.Text;
 using System.Text.Json;

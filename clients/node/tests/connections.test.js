@@ -1,4 +1,4 @@
-// Connections that fall silent, break or turn read-only, in the setups that test/runner/contract lacks.
+// Connections that fall silent, break or turn read-only, in the setups that clients/tests/contract lacks.
 // The adapters of one test run concurrently, because most of the time goes to waiting.
 'use strict';
 

@@ -1,4 +1,4 @@
-// The dispatcher and a handler's sends, beyond what test/runner/contract covers.
+// The dispatcher and a handler's sends, beyond what clients/tests/contract covers.
 'use strict';
 
 const assert = require('node:assert/strict');

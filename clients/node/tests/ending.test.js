@@ -1,4 +1,4 @@
-// A handler of an Inbox that ends its transaction, beyond what test/runner/contract covers.
+// A handler of an Inbox that ends its transaction, beyond what clients/tests/contract covers.
 'use strict';
 
 const assert = require('node:assert/strict');

@@ -8,7 +8,7 @@ const own = require('idem-inbox');
 const { DatabaseError } = require('pg');
 const { OptimisticLockError } = require('sequelize');
 const { nothing, testPool, throwing, until } = require('./drivers');
-const { vectors } = require('../../../test/runner/clients/errors.json');
+const { vectors } = require('../../tests/packages/errors.json');
 
 const { InvalidMessage, RetryLater } = own;
 

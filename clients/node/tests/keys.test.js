@@ -1,4 +1,4 @@
-// A key is never lost without a word. test/runner/contract tests the order itself.
+// A key is never lost without a word. clients/tests/contract tests the order itself.
 'use strict';
 
 const assert = require('node:assert/strict');

@@ -1,4 +1,4 @@
-// Each adapter's send(), beyond what test/runner/contract covers.
+// Each adapter's send(), beyond what clients/tests/contract covers.
 'use strict';
 
 const assert = require('node:assert/strict');

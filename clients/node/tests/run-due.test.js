@@ -1,4 +1,4 @@
-// A runner that does not poll, beyond what test/runner/contract covers.
+// A runner that does not poll, beyond what clients/tests/contract covers.
 'use strict';
 
 const assert = require('node:assert/strict');

@@ -1,4 +1,4 @@
-// The runner's start, beyond what test/runner/contract covers.
+// The runner's start, beyond what clients/tests/contract covers.
 'use strict';
 
 const assert = require('node:assert/strict');

@@ -6,7 +6,7 @@ const { InvalidMessage, RetryLater, UsageError } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
 const { ADAPTERS, newPool, testDrivers } = require('./drivers');
 const { DATABASES } = require('./servers');
-const scenarios = require('../../../test/runner/clients/scenarios.json');
+const scenarios = require('../../tests/packages/scenarios.json');
 
 const ERRORS = {
   throw: () => new Error('planned failure'),

@@ -24,7 +24,7 @@ async function execute(options, ...statements) {
 /** The package connects as a role with only the documented grant, and without the inbox on its path. */
 function installInbox(database, installation) {
   return execute({ database },
-    read('test/runner/clients/scenarios.sql'),
+    read('clients/tests/packages/scenarios.sql'),
     'CREATE SCHEMA "In box"; SET search_path = "In box"',
     installation,
     "SELECT idem_grant('app', 'consumer')",

@@ -12,7 +12,7 @@ from idem_inbox import install_sql
 EXTENSION, PORTABLE = "idem_python_extension", "idem_python_portable"
 SCHEMA = "In box"
 APP = f"dbname={EXTENSION} user=app"
-SCENARIOS = Path(__file__).parents[3] / "test/runner/clients/scenarios.sql"
+SCENARIOS = Path(__file__).parents[3] / "clients/tests/packages/scenarios.sql"
 ADVICE = """The tests need a throw-away PostgreSQL server that has the extension, and a superuser.
 Run "make try" at the top of the repository, and then the line that it prints for another terminal.
 Or set PGHOST, PGPORT and PGUSER yourself."""

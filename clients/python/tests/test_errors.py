@@ -12,7 +12,7 @@ from idem_inbox.messages.error_text import describe
 from idem_inbox.messages.errors import CONFLICT, classify, requested_delay, sqlstate
 from idem_inbox.outbox.unknown_outcomes import EffectRaised
 
-SHARED = Path(__file__).parents[3] / "test/runner/clients"
+SHARED = Path(__file__).parents[3] / "clients/tests/packages"
 VECTORS = json.loads(SHARED.joinpath("errors.json").read_bytes())["vectors"]
 BUILDERS = {
     "plain": KeyError, "refused": ConnectionRefusedError, "timeout": TimeoutError,

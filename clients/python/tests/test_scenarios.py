@@ -10,7 +10,7 @@ import pytest
 from drivers import resolved
 from idem_inbox import InvalidMessage, Message, Position, RetryLater, UsageError
 
-SHARED = Path(__file__).parents[3] / "test/runner/clients"
+SHARED = Path(__file__).parents[3] / "clients/tests/packages"
 SCENARIOS = [each for each in json.loads(SHARED.joinpath("scenarios.json")
                                          .read_bytes()) if "python" in each.get("only", ["python"])]
 ERRORS = {"throw": ValueError, "refuse": ConnectionRefusedError, "invalid": InvalidMessage,

@@ -3,13 +3,15 @@
 # its sources, so that running one scenario again takes only seconds.
 
 declare -A sources=(
-    [extension]="Makefile META.json idem_inbox.control src schema update portable"
+    [extension]="Makefile META.json idem_inbox.control src schema portable"
     [portable]=portable/idem_inbox.sql
     [python]=clients/python/src
     [node]="clients/node/src clients/node/package.json clients/node/tsconfig.json"
     [dotnet]="clients/dotnet/Directory.Build.props clients/dotnet/IdemInbox
               clients/dotnet/IdemInbox.EntityFrameworkCore portable/idem_inbox.sql clients/prelude.sql"
 )
+# The tree of 2.0 has these in other folders.
+declare -A moved=([extension]=update [dotnet]=portable/prelude.sql)
 
 node_modules="$node_client_tools $(node_dependencies 'kysely|drizzle-orm|@prisma/.*')"
 
@@ -27,9 +29,13 @@ archive()
 # archives_of PART COMMIT
 archives_of()
 {
+    local paths=${sources[$1]}
+
     # shellcheck disable=SC2086
-    archive "$2" ${sources[$1]} || return
-    [ "$1" != dotnet ] || archive "" test/runner/contract/drivers/dotnet
+    [ -z "$2" ] || paths=$(git -C "$top" ls-tree --name-only "$2" $paths ${moved[$1]:-}) || return
+    # shellcheck disable=SC2086
+    archive "$2" $paths || return
+    [ "$1" != dotnet ] || archive "" clients/tests/contract/drivers/dotnet
 }
 
 # build PART COMMIT: sets $built to the directory with the result.
@@ -65,7 +71,7 @@ compile()
         node)
             ln -s "$cache/node-adapters/node_modules" . && ln -s clients/node idem-inbox &&
                 node_modules/.bin/tsc -p clients/node ;;
-        dotnet) dotnet publish test/runner/contract/drivers/dotnet -o out --use-current-runtime \
+        dotnet) dotnet publish clients/tests/contract/drivers/dotnet -o out --use-current-runtime \
             -maxCpuCount:1 -p:PublishReadyToRun=true ;;
     esac
 )

@@ -8,7 +8,7 @@ use IPC::Run;
 use Test::More;
 
 my $output;
-ok(IPC::Run::run(["$FindBin::RealBin/../../../tools/version/run"], '>&', \$output),
+ok(IPC::Run::run(["$FindBin::RealBin/../../../tools/release/version"], '>&', \$output),
 	'the copies of the version are current (make version)') or diag $output;
 
 done_testing();

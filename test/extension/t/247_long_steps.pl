@@ -186,7 +186,7 @@ sub test_move
 	return;
 }
 
-copy($_, $directory) or die "$_: $!" foreach glob IdemPortable::path('tools/restore/*.sql');
+copy($_, $directory) or die "$_: $!" foreach glob IdemPortable::path('restore/*.sql');
 symlink IdemPortable::path($_), "$directory/$_" or die "$_: $!" foreach qw(portable examples);
 append_to_file("$directory/provider.log", "$key\n");
 

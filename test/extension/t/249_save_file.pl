@@ -20,7 +20,7 @@ sub save
 	my ($file) = @_;
 
 	return (run_command([ 'psql', '-X', '-d', $node->connstr('postgres'), '-v', "file=$file",
-		'-f', IdemPortable::path('tools/restore/idem_inbox_save.sql') ]))[1];
+		'-f', IdemPortable::path('restore/idem_inbox_save.sql') ]))[1];
 }
 
 foreach my $file ("$ENV{HOME}/it's \$odd; name.tsv", '~/old-inbox.tsv')

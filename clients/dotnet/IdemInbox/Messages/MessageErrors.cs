@@ -33,7 +33,7 @@ internal enum ErrorKind
 }
 
 // Decides whether an error is the message's fault. EF Core, HttpClient and tasks wrap the error
-// that tells, so the first one that is recognized decides. test/runner/clients/errors.json has examples.
+// that tells, so the first one that is recognized decides. clients/tests/packages/errors.json has examples.
 internal static class MessageErrors
 {
     private const string LostRaceKey = "IdemInbox.LostRace";

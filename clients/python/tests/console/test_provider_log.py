@@ -87,7 +87,7 @@ def test_each_email_arrives_once(provider, tmp_path):
         output = subprocess.check_output(["sh", "-c", command], cwd=tmp_path, text=True)
         return [int(count) for count in re.findall(r"(?m)\| +(\d+)$", output)]
 
-    shutil.copy(TOP / "tools/restore/idem_inbox_settle.sql", tmp_path)
+    shutil.copy(TOP / "restore/idem_inbox_settle.sql", tmp_path)
     # This provider knows neither of another effect, nor of keys that are not UUIDs.
     for name, key in [("payment", "00000000-0000-0000-0000-000000000000"), ("email", "own-key")]:
         sql("""SELECT idem_begin(%s::text, 'confirmations', lease => '0'), idem_unsent_fail(

@@ -60,7 +60,7 @@ def test_the_accepted_calls_are_recorded_as_done(operator, tmp_path, use):
 
 def test_the_three_have_the_same_pattern():
     def reader(script):
-        text = (TOP / f"tools/restore/idem_inbox_{script}.sql").read_text()
+        text = (TOP / f"restore/idem_inbox_{script}.sql").read_text()
         return text[text.index("CREATE FUNCTION pg_temp.read_log"):].partition("END $$")[0]
 
     source = (TOP / "clients/python/src/idem_inbox/console/_pasted_keys.py").read_text()

@@ -81,7 +81,7 @@ def confirm(operator, page, **scope):
 def run_script(name, **variables):
     """Returns its warnings."""
     options = [f"--set={variable}={text}" for variable, text in variables.items()]
-    script = TOP / f"tools/restore/idem_inbox_{name}.sql"
+    script = TOP / f"restore/idem_inbox_{name}.sql"
     return subprocess.run(["psql", "-X", "-d", DATABASE, *options, "-f", script],
                           capture_output=True, text=True, check=True).stderr
 

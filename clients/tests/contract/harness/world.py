@@ -133,7 +133,7 @@ class World(ExitStack):
         """Goes back to the backup as the manual says. The runners must have been stopped."""
         def run(script):
             run_quietly("psql", "-X", "-d", self.server.conninfo, "-v", f"file={saved}",
-                        "-f", TOP / "tools/restore" / script)
+                        "-f", TOP / "restore" / script)
 
         saved = self._directory / "old-inbox.tsv"
         run("idem_inbox_save.sql")

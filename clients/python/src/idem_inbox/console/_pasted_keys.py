@@ -9,7 +9,7 @@ from uuid import UUID
 from . import _json_log
 from ._unknown import RECORD_PREFIX
 
-# The scripts in tools/restore/ have the same pattern, for a line in lower case. Hyphens show where
+# The scripts in restore/ have the same pattern, for a line in lower case. Hyphens show where
 # a key begins and ends. Some providers drop them, and then an escape must not pass for more digits.
 KEY_IN_LOG = re.compile(
     r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|"
