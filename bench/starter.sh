@@ -66,7 +66,7 @@ starter=$(thousands 1) portable=$(thousands 2) plain=$(thousands 3)
 cat <<TEXT
 ## The starter inbox
 
-[The starter](../examples/starter/README.md) and the portable edition have their guards on, and each system
+[The starter](../docs/start/starter.md) and the portable edition have their guards on, and each system
 holds $rows random UUIDs. The instructions are those of a new message's whole transaction.
 
 | Thousand instructions | Instructions, ratio to the portable edition | Instructions, ratio to the plain table | Bytes per record | Bytes, ratio to the plain table |

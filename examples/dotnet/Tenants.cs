@@ -1,4 +1,4 @@
-// A database for each tenant, as examples/tenants.md describes. Copy this file, and add the package
+// A database for each tenant, as docs/packages/tenants.md describes. Copy this file, and add the package
 // IdemInbox.EntityFrameworkCore:
 //
 //     services.AddSingleton<UnsentMessagePublisher>(new ConfirmedPublisher(url).PublishAsync);

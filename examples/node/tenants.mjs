@@ -1,4 +1,4 @@
-// Tenants that share tables with row security. examples/tenants.md has the tables, and explains
+// Tenants that share tables with row security. docs/packages/tenants.md has the tables, and explains
 // the prefixes. Import this module outside any request, because the retries run in the context that
 // calls start(). A web server then calls this, or receive() with the same argument:
 //

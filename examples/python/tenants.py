@@ -1,4 +1,4 @@
-"""A database for each tenant, as examples/tenants.md describes.
+"""A database for each tenant, as docs/packages/tenants.md describes.
 
 A runner that polls keeps connections open, which many databases cannot afford. So each call gets a
 runner of its own, and a loop visits the databases in turn for their retries, sends and maintenance.

@@ -8,7 +8,7 @@ import org.springframework.jdbc.datasource.DataSourceTransactionManager;
  *     AMQP_URL=amqp://... JDBC_URL=jdbc:postgresql://... java SpringConsumer QUEUE
  *
  * Under Spring Boot, the pool, the transaction manager and the template are beans that you inject.
- * An Inbox that is a bean must start and stop with the context, as README.md shows.
+ * An Inbox that is a bean must start and stop with the context, as docs/sql/spring.md shows.
  */
 public class SpringConsumer {
     public static void main(String[] arguments) throws Exception {

@@ -1,4 +1,5 @@
--- Replaces the starter inbox with a full edition, in one transaction.  Read moving-up.md first.
+-- Replaces the starter inbox with a full edition, in one transaction.
+-- Read docs/start/moving-up.md first.
 --     psql -v portable=portable/idem_inbox.sql -f move-up.sql      (as the starter's owner)
 --     psql -f move-up.sql                                          (the extension; as a superuser)
 -- Add -v app=ROLE to choose the role that the consumers will belong to.  Afterwards, restart the consumers.
@@ -64,7 +65,7 @@ BEGIN
     IF publications <> '{}' THEN
         RAISE WARNING 'the move replaces inbox.processed, which is in the publications %', publications
             USING DETAIL = 'A subscriber will either stop at the new tables, or get your work without its ids.',
-                  HINT = 'Follow "Logical replication" in examples/starter/moving-up.md.';
+                  HINT = 'Follow "Logical replication" in docs/start/moving-up.md.';
     END IF;
 
     PERFORM inbox.idem_setup('{}', role => starter_owner, guards => true);

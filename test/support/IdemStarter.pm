@@ -13,8 +13,8 @@ use PostgreSQL::Test::Utils;
 
 our @EXPORT_OK = qw($page $moving_page starter_script partitioned session_as ask answers_as create_starter create_edition);
 
-our $page = 'examples/starter/README.md';
-our $moving_page = 'examples/starter/moving-up.md';
+our $page = 'docs/start/starter.md';
+our $moving_page = 'docs/start/moving-up.md';
 
 # starter_script [VERSION]: today's file, or an earlier release's.
 sub starter_script

@@ -33,7 +33,7 @@ def test_an_extra_supplies_whatever_the_manual_imports():
     for_tests = {"pytest", "pytest_asyncio"} & set(modules_of("test"))
     # The reader's own application, its copy of once(), its migration tool, and the HTTP client with
     # which it calls a payment provider.
-    readers_own = {"shop", "once", "alembic", "requests"}
+    readers_own = {"shop", "billing", "once", "alembic", "requests"}
     assert imported - sys.stdlib_module_names - supplied - for_tests == {"idem_inbox", *readers_own}
 
 

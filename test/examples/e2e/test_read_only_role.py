@@ -43,7 +43,7 @@ def set_up(database, inbox):
     owner = hand_over(database)
     script = migration(inbox) if inbox != "starter" else (
         (EXAMPLES / "starter/inbox.sql").read_text()
-        + example("examples/starter/README.md", "consumers"))
+        + example("docs/start/starter.md", "consumers"))
     if inbox == "extension":
         database.execute(script)
     database.execute(f"SET ROLE {owner}; {script}; CREATE TABLE entry (side text); RESET ROLE")

@@ -32,7 +32,7 @@ def test_the_manuals_beans_run_handlers_only_while_all_other_beans_exist(
     database = create_database(schema="inbox")
     register("billing")
     database.execute("SELECT idem_receive('stored', 'billing', 'Dune')")
-    beans = example("examples/spring/README.md", "spring-beans")
+    beans = example("docs/sql/spring.md", "spring-beans")
     source = directory / "SpringShop.java"
     source.write_text((HERE / source.name).read_text().replace(
         "// test_spring.py inserts the manual's beans here.", beans))

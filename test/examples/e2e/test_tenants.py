@@ -1,4 +1,4 @@
-"""The recipes of examples/tenants.md, on the portable edition and without a superuser."""
+"""The recipes of docs/packages/tenants.md, on the portable edition and without a superuser."""
 import json
 import os
 import re
@@ -13,7 +13,7 @@ from programs import PYTHON, cases, dotnet
 from settings import TOP, port
 from waiting import eventually, wait_until
 
-PAGE = "examples/tenants.md"
+PAGE = "docs/packages/tenants.md"
 TENANTS = ["acme", "globex", "initech"]
 COMMANDS = {
     "row-security": [PYTHON, "-u", "program.py"],

@@ -121,7 +121,6 @@ def checked(tmp_path_factory, require):
     """Runs mypy once. Returns the programs, and each one's errors by line."""
     require("fastapi", "mypy")
     pages = [TOP / "README.md", TOP / "clients/python/README.md"]
-    pages += [TOP / "examples/tenants.md"]
     pages += sorted(TOP.glob("docs/**/*.md"))
     handlers = [each for page in pages for each in annotated(page)]
     programs = {
