@@ -38,7 +38,7 @@ public abstract class ClientTests(Edition edition) : EditionTests(edition)
                 "Npgsql" => await Client.ProcessAsync(claim, connection => Reserve(connection, 1)),
                 "one round trip" => await Client.ProcessAtOnceAsync(claim, [new(Edition.Insert(Name, 1))]),
                 "batch" => (await Client.ProcessBatchAsync([claim], (connection, _) => Reserve(connection, 1)))[0].Outcome,
-                "side effect" => await Client.ActAsync(claim, () => Server.AskAsync(Edition.Insert(Name, 1)), null),
+                "side effect" => await Client.ActAsync(claim, async () => await Server.AskAsync(Edition.Insert(Name, 1)), null),
                 _ => await context.ProcessAsync(claim,
                     async () => context.Add(new Reservation { Consumer = Name, OrderId = 1, Title = "Dune" })),
             };
