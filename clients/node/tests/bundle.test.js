@@ -31,7 +31,7 @@ for (const load of ["import { install } from 'idem-inbox'", "const { install } =
 test("a bundle that is an ES module installs with the guide's banner", () => {
   const text = bundle(
     "import { install } from 'idem-inbox'; await install({ query: (text) => process.stdout.write(text) }, 'inbox');",
-    { format: 'esm', banner: { js: example('clients/node/README.md', 'banner') } });
+    { format: 'esm', banner: { js: example('docs/packages/node.md', 'banner') } });
   assert.equal(run(text, ['--input-type=module']), inbox.installSql('inbox'));
 });
 
