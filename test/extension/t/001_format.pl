@@ -2,6 +2,8 @@
 # The C sources are formatted as pgindent does; the diagrams and the tables of
 # messages are made.
 #
+# Subject: tools
+# Depth: quick
 # Tags: host
 # Packages: pg-bsd-indent? graphviz
 

@@ -1,5 +1,9 @@
 
 # The C sources keep to their layers.
+#
+# Subject: tools
+# Depth: quick
+# Tags: smoke
 
 use strict;
 use warnings;

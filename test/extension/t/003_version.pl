@@ -1,4 +1,8 @@
 # Every copy of the version agrees with META.json.
+#
+# Subject: tools
+# Depth: quick
+# Tags: smoke
 
 use strict;
 use warnings;

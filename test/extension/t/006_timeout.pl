@@ -1,4 +1,8 @@
 # A TAP test that hangs fails by a timeout, which names its file.
+#
+# Subject: tools
+# Depth: quick
+# Tags: smoke
 
 use strict;
 use warnings;

@@ -1,5 +1,9 @@
 # A hot standby: whoever looks may look, whoever claims is refused; after
 # promotion the standby goes on where the primary was.
+#
+# Subject: claim
+# Depth: quick
+# Tags: smoke internals
 
 use strict;
 use warnings;

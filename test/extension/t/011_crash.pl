@@ -1,5 +1,9 @@
 # Claims and crashes: of a consumer's process, of its server process, of the
 # whole server.
+#
+# Subject: claim
+# Depth: quick
+# Tags: smoke internals processes crash
 
 use strict;
 use warnings;

@@ -1,4 +1,8 @@
 # Prepared transactions hold their claims, across a restart and a crash too.
+#
+# Subject: claim
+# Depth: quick
+# Tags: smoke
 
 use strict;
 use warnings;

@@ -1,7 +1,9 @@
 # text -> idem_message_id -> text is the identity and the order is total, over
 # 100,000 random strings.  What is right is worked out here, in Perl.
 #
-# Tags: slow
+# Subject: base
+# Depth: all
+# Tags: coverage
 
 use strict;
 use warnings;

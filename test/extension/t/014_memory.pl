@@ -1,7 +1,9 @@
 # A transaction keeps a small entry per claim until it ends.  Nothing else makes
 # the memory of a session grow with the number of calls.
 #
-# Tags: slow
+# Subject: claim
+# Depth: all
+# Tags: no-sanitizer
 
 use strict;
 use warnings;

@@ -1,6 +1,10 @@
 # The commit of phase one waits for the standby that synchronous replication
 # names, whatever the session's synchronous_commit says; a plain claim does as
 # the session says.  The portable edition's duplicates wait at their commit.
+#
+# Subject: claim
+# Depth: quick
+# Tags: smoke
 
 use strict;
 use warnings;

@@ -1,5 +1,9 @@
 # Many sessions claim the same messages at the same moment: each message is
 # processed once, each consumer registered once.
+#
+# Subject: claim
+# Depth: quick
+# Tags: smoke no-valgrind no-coverage
 
 use strict;
 use warnings;

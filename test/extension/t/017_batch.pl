@@ -1,7 +1,9 @@
 # Batches that overlap, in opposite orders: no deadlock.  A large batch in
 # bounded memory.
 #
-# Tags: slow
+# Subject: claim
+# Depth: quick
+# Tags: no-sanitizer
 
 use strict;
 use warnings;

@@ -1,7 +1,9 @@
 # Drivers in their defaults claim in autocommit: psql, JDBC and node-postgres
 # get an error before their work begins.
 #
-# Tags: host
+# Subject: claim
+# Depth: quick
+# Tags: host no-sanitizer
 # Packages: libpostgresql-jdbc-java javac=default-jdk-headless npm=npm
 
 use strict;

@@ -1,6 +1,8 @@
 # A bounded wait is no lock that somebody waits for: it polls, and shows that.
 #
-# Tags: slow
+# Subject: claim
+# Depth: quick
+# Tags: internals
 
 use strict;
 use warnings;

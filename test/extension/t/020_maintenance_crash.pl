@@ -1,5 +1,9 @@
 # A crash during or after any step of maintenance needs no repair, and changes
 # no message's outcome.
+#
+# Subject: maintenance
+# Depth: quick
+# Tags: smoke clock
 
 use strict;
 use warnings;

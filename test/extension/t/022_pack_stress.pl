@@ -8,9 +8,11 @@
 # one after the other, and end in what the inbox holds.  Each also has bounds
 # for the day on the inbox's clock, which tell whether a record may have expired.
 #
-# A minute long; STRESS_SECONDS=5 make check-full for less.
+# A minute long; STRESS_SECONDS=5 make check DEPTH=all for less.
 #
-# Tags: slow
+# Subject: maintenance history
+# Depth: all
+# Tags: no-valgrind
 
 use strict;
 use warnings FATAL => 'all';

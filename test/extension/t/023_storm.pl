@@ -4,7 +4,9 @@
 #
 # STORM_SECONDS=300 make check TESTS=tap PROVE_TESTS=test/extension/t/023_storm.pl
 #
-# Tags: slow host
+# Subject: claim
+# Depth: all
+# Tags: host no-valgrind
 # Packages: python3 python3-psycopg2 postgresql-%-repack
 
 use strict;

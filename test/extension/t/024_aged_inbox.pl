@@ -1,7 +1,8 @@
 # What a claim and a maintenance step read follows their work, and not the inbox's
 # age or a backlog that it once had.
 #
-# Tags: slow
+# Subject: maintenance
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,7 +1,8 @@
 # Maintenance returns the space of an import.  No claim waits long for that, and a standby
 # gets the exclusive lock once a day at most.
 #
-# Tags: slow
+# Subject: maintenance
+# Depth: quick
 
 use strict;
 use warnings;

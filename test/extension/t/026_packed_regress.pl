@@ -1,7 +1,8 @@
 # Runs the consumer's regression tests again, with idem_pack() after each
 # statement outside a transaction block, and expects the same output.
 #
-# Tags: slow
+# Subject: history
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,7 +1,8 @@
 # Runs the isolation tests of the consumer's interface (test/extension/specs) again, with
 # idem_pack() between the steps.  The expected output is the same.
 #
-# Tags: slow
+# Subject: history
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,6 +1,7 @@
 # An idle inbox raises no false alarm, and idem_health() names what really keeps maintenance away.
 #
-# Tags: slow
+# Subject: maintenance health
+# Depth: quick
 
 use strict;
 use warnings;

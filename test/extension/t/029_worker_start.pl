@@ -1,6 +1,10 @@
 # With nothing but CREATE EXTENSION, a stock server removes old records, and so does every
 # copy of it.  Only the naptime is shortened.  "make check-minors" runs this on the oldest
 # minor versions.
+#
+# Subject: worker
+# Depth: quick
+# Tags: smoke
 
 use strict;
 use warnings;

@@ -1,5 +1,9 @@
 # The launcher and its workers maintain the inbox, take up new settings, and come
 # back after whatever ended them.
+#
+# Subject: worker
+# Depth: quick
+# Tags: smoke processes clock
 
 use strict;
 use warnings;

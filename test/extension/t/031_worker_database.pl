@@ -1,7 +1,8 @@
 # The launcher and its workers are not in the way of what is done to whole
 # databases, and keep out of those that are not theirs.
 #
-# Tags: slow
+# Subject: worker
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,7 +1,9 @@
 # The worker and what is done to the extension in its database: dropped,
 # locked, without a table that the library knows, owned by somebody else.
 #
-# Tags: slow
+# Subject: worker
+# Depth: quick
+# Tags: internals
 
 use strict;
 use warnings;

@@ -1,6 +1,7 @@
 # No slot for a worker, and no worker at all: what else there is works.
 #
-# Tags: slow
+# Subject: worker
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,6 +1,8 @@
 # Maintenance is the primary's: a standby has no launcher until it is promoted.
 #
-# Tags: slow
+# Subject: worker
+# Depth: quick
+# Tags: clock
 
 use strict;
 use warnings;

@@ -1,7 +1,8 @@
 # A database that nobody writes to is left alone for some rounds, unless there is
 # a record in progress, whose lease runs out although nobody writes.
 #
-# Tags: slow
+# Subject: worker
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,7 +1,9 @@
 # With autovacuum off, the worker alone packs, vacuums, merges and expires.  It
 # waits for no lock, and returns the space of a backlog.
 #
-# Tags: slow
+# Subject: worker
+# Depth: quick
+# Tags: internals
 
 use strict;
 use warnings;

@@ -1,7 +1,9 @@
 # A consumer is registered apart from its first claim, by a worker, wherever
 # that can be had; else in the claim's transaction.
 #
-# Tags: slow
+# Subject: worker consumer
+# Depth: quick
+# Tags: internals processes
 
 use strict;
 use warnings;

@@ -1,6 +1,7 @@
 # The worker clears a backlog without waiting for the next round, whatever timeouts are set.
 #
-# Tags: slow
+# Subject: worker
+# Depth: quick
 
 use strict;
 use warnings;

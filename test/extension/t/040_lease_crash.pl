@@ -4,7 +4,8 @@
 # far the attempt got, and reconciling it by that executes the side effect
 # once.
 #
-# Tags: slow
+# Subject: attempt
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,7 +1,8 @@
 # The commit of a take-over is synchronous, whatever the session says: its
 # number, once given away, is never given to somebody else.
 #
-# Tags: slow
+# Subject: attempt
+# Depth: quick
 
 use strict;
 use warnings;

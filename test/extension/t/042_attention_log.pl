@@ -1,7 +1,9 @@
 # The worker logs once when a record comes to need a person's attention, not at
 # every round.
 #
-# Tags: slow
+# Subject: worker watch
+# Depth: quick
+# Tags: clock
 
 use strict;
 use warnings;

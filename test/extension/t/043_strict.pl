@@ -1,6 +1,7 @@
 # idem_claim_strict() in pipelines, and how quiet it is.
 #
-# Tags: slow
+# Subject: claim
+# Depth: quick
 
 use strict;
 use warnings;

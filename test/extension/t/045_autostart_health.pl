@@ -1,7 +1,9 @@
 # idem_health() finds what stops a worker that was started without preloading, and each
 # hint makes records expire again.  Claims succeed meanwhile.
 #
-# Tags: slow
+# Subject: worker health
+# Depth: quick
+# Tags: internals processes
 
 use strict;
 use warnings;

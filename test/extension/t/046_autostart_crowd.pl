@@ -1,6 +1,8 @@
 # Without preloading, one launcher serves 100 sessions that start at once, and 200 databases.
 #
-# Tags: slow load
+# Subject: worker
+# Depth: full
+# Tags: load internals processes
 
 use strict;
 use warnings;

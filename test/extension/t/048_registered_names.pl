@@ -1,6 +1,7 @@
 # A database that refuses unknown consumers does so in every copy, in lookups too, and after the update.
 #
-# Tags: slow
+# Subject: consumer
+# Depth: quick
 
 use strict;
 use warnings;

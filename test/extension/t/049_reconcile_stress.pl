@@ -4,9 +4,11 @@
 # message's id, and answers queries, as real ones do; it does not refuse a
 # second execution, so that one would show.
 #
-# A minute long; STRESS_SECONDS=12 make check-full for less.
+# A minute long; STRESS_SECONDS=12 make check DEPTH=all for less.
 #
-# Tags: slow
+# Subject: attempt
+# Depth: all
+# Tags: no-valgrind
 
 use strict;
 use warnings;

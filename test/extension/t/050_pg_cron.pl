@@ -1,6 +1,8 @@
 # Maintenance without the worker: idem_maintain() as a job of pg_cron, for
 # servers that cannot preload idem_inbox.
 #
+# Subject: maintenance
+# Depth: quick
 # Tags: host
 # Packages: postgresql-%-cron
 

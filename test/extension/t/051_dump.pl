@@ -1,5 +1,9 @@
 # A dump takes the memory of the inbox along: restored in another cluster, what
 # was claimed is a duplicate, and expires no earlier than in the original.
+#
+# Subject: backup
+# Depth: quick
+# Tags: smoke clock
 
 use strict;
 use warnings;

@@ -1,7 +1,9 @@
 # A hot standby's answers follow packing, merging and expiry on the primary;
 # once promoted, it goes on with them.
 #
-# Tags: slow
+# Subject: history
+# Depth: quick
+# Tags: clock
 
 use strict;
 use warnings;

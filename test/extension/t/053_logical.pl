@@ -2,7 +2,9 @@
 # without stopping: what was claimed on the publisher is a duplicate on the
 # subscriber, also for sessions that are there already.
 #
-# Tags: slow
+# Subject: backup
+# Depth: quick
+# Tags: clock
 
 use strict;
 use warnings;

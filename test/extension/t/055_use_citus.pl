@@ -1,7 +1,8 @@
 # idem_use_citus() in both editions, with stubs for the catalogs of Citus.  That it
 # makes the commit atomic is left to "make check-citus".
 #
-# Tags: slow
+# Subject: citus
+# Depth: quick
 
 use strict;
 use warnings;

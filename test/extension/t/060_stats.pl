@@ -1,6 +1,8 @@
 # Counters in shared memory: idem_stats and idem_failing.
 #
-# Tags: slow
+# Subject: watch
+# Depth: quick
+# Tags: processes clock
 
 use strict;
 use warnings;

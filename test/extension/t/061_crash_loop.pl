@@ -3,9 +3,11 @@
 # After each, the inbox and the work agree for every message, and nothing is
 # broken on disk.
 #
-# CRASH_ROUNDS=50 make check-full for more of them, CRASH_SEED=17 for others.
+# CRASH_ROUNDS=50 make check DEPTH=all for more of them, CRASH_SEED=17 for others.
 #
-# Tags: slow
+# Subject: claim
+# Depth: quick
+# Tags: no-valgrind no-coverage crash
 
 use strict;
 use warnings;

@@ -2,7 +2,8 @@
 # to the new primary, no message is processed twice, and none that was
 # acknowledged to the broker is processed at all.
 #
-# Tags: slow
+# Subject: claim
+# Depth: quick
 
 use strict;
 use warnings;

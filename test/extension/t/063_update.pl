@@ -1,5 +1,9 @@
 # ALTER EXTENSION UPDATE from the last release, and draining, while sessions claim.
 # No claim fails, and records and consumers stay.
+#
+# Subject: update
+# Depth: quick
+# Tags: smoke
 
 use strict;
 use warnings;

@@ -2,7 +2,9 @@
 # comments, privileges and what a dump keeps.  Users' grants survive the update.
 # The update from 1.0 runs every script; test/upgrade/objects.pl starts from each release's own build.
 #
-# Tags: slow
+# Subject: update
+# Depth: quick
+# Tags: internals
 
 use strict;
 use warnings;

@@ -3,7 +3,8 @@
 # maintenance, and on a standby; none reads the records; and what waits is seen
 # while it waits.
 #
-# Tags: slow
+# Subject: watch
+# Depth: quick
 
 use strict;
 use warnings;

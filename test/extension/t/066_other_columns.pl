@@ -2,7 +2,9 @@
 # version, in a session from before ALTER EXTENSION UPDATE; of an earlier one,
 # whose library was replaced; somebody's own.
 #
-# Tags: slow
+# Subject: base table
+# Depth: quick
+# Tags: clock
 
 use strict;
 use warnings;

@@ -2,7 +2,8 @@
 # there is: every relation of the extension, every command that PostgreSQL
 # allows on it, then every function, with the right answers.
 #
-# Tags: slow
+# Subject: maintenance table
+# Depth: quick
 
 use strict;
 use warnings;

@@ -2,7 +2,8 @@
 # and leaves behind when it is cancelled: sessions that race for the same
 # messages while it is there are told claimed or duplicate, never 23505.
 #
-# Tags: slow
+# Subject: table
+# Depth: quick
 
 use strict;
 use warnings;

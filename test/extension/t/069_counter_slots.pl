@@ -1,6 +1,7 @@
 # Whatever removes a consumer frees its slot in idem_stats.
 #
-# Tags: slow
+# Subject: watch
+# Depth: quick
 
 use strict;
 use warnings;

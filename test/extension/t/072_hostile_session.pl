@@ -1,7 +1,8 @@
 # Sessions that change their role, functions that act for another, row security,
 # and message ids that want to be more than that.
 #
-# Tags: slow
+# Subject: privileges
+# Depth: quick
 
 use strict;
 use warnings;

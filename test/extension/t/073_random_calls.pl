@@ -2,10 +2,11 @@
 # transaction, while waits are cancelled and records are packed: no crash, no
 # internal error, no wrong outcome.
 #
-# RANDOM_CALLS=100000 make check-full for more; RANDOM_SEED selects other calls.
+# RANDOM_CALLS=100000 make check DEPTH=all for more; RANDOM_SEED selects other calls.
 # Their order among the sessions varies from run to run.
 #
-# Tags: slow
+# Subject: interface
+# Depth: all
 
 use strict;
 use warnings;

@@ -2,9 +2,11 @@
 # session's memory stays: each function that SQL can call, by the lists in
 # pg_depend, so that what is added later is covered.
 #
-# LEAK_CALLS=1000000 make check-full for more calls of each.
+# LEAK_CALLS=1000000 make check DEPTH=all for more calls of each.
 #
-# Tags: slow
+# Subject: interface
+# Depth: all
+# Tags: no-sanitizer
 
 use strict;
 use warnings;

@@ -1,7 +1,8 @@
 # The database's owner cannot create the extension.  If it were trusted, its
 # scripts would run as a superuser in a session that the owner has prepared.
 #
-# Tags: slow
+# Subject: privileges
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,6 +1,7 @@
 # After a script has revoked EXECUTE on every function from PUBLIC, idem_grant() gives each role what it needs.
 #
-# Tags: slow
+# Subject: privileges
+# Depth: quick
 
 use strict;
 use warnings;

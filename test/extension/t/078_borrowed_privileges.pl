@@ -1,7 +1,8 @@
 # Code that borrows the owner's privileges runs nothing that a lesser role controls.
 # idem_health() names such an object, and its hint removes it.
 #
-# Tags: slow
+# Subject: privileges
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,7 +1,8 @@
 # The search for other roles' code follows types, lets a broad grant pass, and stops a call
 # as a whole.  078_borrowed_privileges.pl has the other kinds of objects.
 #
-# Tags: slow
+# Subject: privileges
+# Depth: quick
 
 use strict;
 use warnings;

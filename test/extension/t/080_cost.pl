@@ -5,7 +5,9 @@
 # The limits are what was measured when they were set, and 15 % more.  If a
 # change is worth its cost, set them anew and say why.
 #
-# Tags: slow host
+# Subject: claim
+# Depth: all
+# Tags: host no-sanitizer
 # Packages: valgrind
 
 use strict;

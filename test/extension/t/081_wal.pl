@@ -2,7 +2,8 @@
 # WAL, packing and vacuuming included.  This is bench/wal.sh in small: 250
 # messages and five minutes on the inbox's clock between two checkpoints.
 #
-# Tags: slow
+# Subject: claim
+# Depth: all
 
 use strict;
 use warnings;

@@ -1,6 +1,7 @@
 # The bookstore story of "make demo" ends as the README says it does.
 #
-# Tags: slow
+# Subject: tools
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,7 +1,8 @@
 # Runs the commands of the Dockerfile's last stage on a copy of the files that they change, and
 # starts a server from the result without CMD's options.  "make check-package" builds the image.
 #
-# Tags: slow
+# Subject: tools
+# Depth: quick
 
 use strict;
 use warnings;

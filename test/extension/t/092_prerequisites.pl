@@ -1,6 +1,7 @@
 # Where they install nothing, "make try", "make demo" and "make check" name all that is missing at once.
 #
-# Tags: slow
+# Subject: tools
+# Depth: quick
 
 use strict;
 use warnings;

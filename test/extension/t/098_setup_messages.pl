@@ -1,6 +1,8 @@
 # What both editions say about a doubtful setup, and that they suit servers that load safeupdate.
 #
-# Tags: slow
+# Subject: setup
+# Depth: quick
+# Tags: no-sanitizer
 
 use strict;
 use warnings;

@@ -1,7 +1,9 @@
 # Copies of a message race on a publisher.  The loser leaves nothing in the
 # change stream, so the subscriber ends up with the same rows.
 #
-# Tags: slow
+# Subject: claim
+# Depth: quick
+# Tags: internals
 
 use strict;
 use warnings;

@@ -1,5 +1,7 @@
 # Inserts, updates and deletes made while pg_repack rebuilds a table survive.
 #
+# Subject: table
+# Depth: quick
 # Tags: host
 # Packages: postgresql-%-repack
 

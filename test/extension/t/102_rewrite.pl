@@ -1,7 +1,9 @@
 # Rewriting the tables and changing their storage loses no record, even for a
 # session that has cached where things are.
 #
-# Tags: slow
+# Subject: table
+# Depth: quick
+# Tags: internals
 
 use strict;
 use warnings;

@@ -1,4 +1,8 @@
 # A message that was reported as a duplicate survives a crash and a failover.
+#
+# Subject: claim
+# Depth: quick
+# Tags: smoke internals
 
 use strict;
 use warnings;

@@ -1,6 +1,8 @@
 # Duplicates need no spare shared memory, and no fresh report from a standby.
 #
-# Tags: slow
+# Subject: claim
+# Depth: quick
+# Tags: processes
 
 use strict;
 use warnings;

@@ -1,7 +1,9 @@
 # REPACK (CONCURRENTLY), pg_repack and a rewriting ALTER TABLE make a table look
 # empty to an older snapshot.  No call may then lose data or report damage.
 #
-# Tags: slow
+# Subject: claim table
+# Depth: quick
+# Tags: pg19
 
 use strict;
 use warnings;

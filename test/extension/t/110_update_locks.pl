@@ -1,7 +1,8 @@
 # An update that needs all tables holds no lock while it waits, so it cannot deadlock
 # with a transaction, whichever relation that transaction locked first.
 #
-# Tags: slow
+# Subject: update
+# Depth: quick
 
 use strict;
 use warnings;

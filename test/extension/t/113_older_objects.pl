@@ -1,5 +1,9 @@
 # The library refuses SQL objects before the last release with one error, whose hint works.
 # test/upgrade/objects.pl does this on each release's own build.
+#
+# Subject: update
+# Depth: quick
+# Tags: smoke
 
 use strict;
 use warnings;

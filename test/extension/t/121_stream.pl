@@ -1,7 +1,8 @@
 # Stream positions under concurrency, in the counters, and across a crash, a
 # dump and both kinds of replication.
 #
-# Tags: slow
+# Subject: stream
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,6 +1,8 @@
 # A million streams, as with one version number per entity.
 #
-# Tags: slow host
+# Subject: stream
+# Depth: all
+# Tags: host
 
 use strict;
 use warnings;

@@ -1,7 +1,8 @@
 # A load into an inbox that has consumers: only a contradiction refuses, and
 # only the consumers concerned.
 #
-# Tags: slow
+# Subject: backup
+# Depth: quick
 
 use strict;
 use warnings;

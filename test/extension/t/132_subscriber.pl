@@ -1,6 +1,8 @@
 # Maintenance stands still on a subscriber, and resumes after cutover.
 #
-# Tags: slow
+# Subject: backup
+# Depth: quick
+# Tags: internals
 
 use strict;
 use warnings;

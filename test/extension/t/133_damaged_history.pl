@@ -1,7 +1,8 @@
 # History that lacks rows refuses only the consumers in it, is reported, and can
 # be accepted for good.
 #
-# Tags: slow
+# Subject: history
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,6 +1,8 @@
 # Transactions and locks in one database do not hold up the inbox of another.
 #
-# Tags: slow
+# Subject: table
+# Depth: quick
+# Tags: internals
 
 use strict;
 use warnings;

@@ -1,7 +1,8 @@
 # Trimming old decisions takes no more memory for many rows than for one.
 # HISTORY_ROWS lists the sizes to compare.
 #
-# Tags: slow
+# Subject: maintenance
+# Depth: quick
 
 use strict;
 use warnings;

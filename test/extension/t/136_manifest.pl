@@ -1,7 +1,8 @@
 # The manifest follows every deliberate change, so a healthy inbox is never
 # refused, and it costs the same with few consumers and with many.
 #
-# Tags: slow
+# Subject: consumer backup
+# Depth: quick
 
 use strict;
 use warnings;

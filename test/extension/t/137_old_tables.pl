@@ -1,7 +1,9 @@
 # Rows in the tables of older versions are found at once, drained into history,
 # and kept for a full retention.  test/upgrade does this with the releases' code.
 #
-# Tags: slow
+# Subject: legacy
+# Depth: quick
+# Tags: internals
 
 use strict;
 use warnings;

@@ -1,6 +1,7 @@
 # Results are packed whole, and text only if its encoding is known.
 #
-# Tags: slow
+# Subject: history
+# Depth: quick
 
 use strict;
 use warnings;

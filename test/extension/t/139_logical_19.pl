@@ -1,6 +1,8 @@
 # The publications of PostgreSQL 19: FOR ALL SEQUENCES, and FOR ALL TABLES with EXCEPT.
 #
-# Tags: slow
+# Subject: backup
+# Depth: quick
+# Tags: pg19
 
 use strict;
 use warnings;

@@ -1,6 +1,7 @@
 # Registering a consumer: who owns it, and how long its first claim waits.
 #
-# Tags: slow
+# Subject: consumer
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,7 +1,8 @@
 # The worker's memory does not grow with the number of unfinished records.
 # ATTENTION_ROWS lists the sizes to compare with a single record.
 #
-# Tags: slow
+# Subject: worker
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,7 +1,8 @@
 # Installing and updating in an application's database: its owner, its default
 # privileges, its grants and its casts.
 #
-# Tags: slow
+# Subject: setup
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,6 +1,7 @@
 # idem_health(): cause each problem, run its hint, and see the check pass.
 #
-# Tags: slow
+# Subject: health
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,6 +1,7 @@
 # idem_erase() leaves nothing of its messages in a dump, and everything of the others.
 #
-# Tags: slow
+# Subject: inbox
+# Depth: quick
 
 use strict;
 use warnings;

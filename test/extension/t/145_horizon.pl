@@ -1,7 +1,8 @@
 # When vacuuming is held up, idem_health() names the cause, and not a handler or
 # a standby whose snapshot merely reflects it.
 #
-# Tags: slow
+# Subject: health
+# Depth: quick
 
 use strict;
 use warnings;

@@ -2,7 +2,9 @@
 # names, with the roles of a shared inbox.  Only durations are shortened;
 # monitoring/alerts_test.yml checks those.
 #
-# Tags: slow host
+# Subject: watch
+# Depth: quick
+# Tags: host
 # Packages: prometheus prometheus-postgres-exporter python3-yaml
 
 use strict;

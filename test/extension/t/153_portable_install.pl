@@ -1,4 +1,8 @@
 # The portable edition: installation, privileges, search_path and retention.
+#
+# Subject: portable
+# Depth: quick
+# Tags: smoke internals
 
 use strict;
 use warnings;

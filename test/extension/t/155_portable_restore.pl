@@ -1,7 +1,8 @@
 # The portable edition and dumps: running the file again repairs a restore, and no routine
 # action waits for a backup.
 #
-# Tags: slow
+# Subject: portable
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,5 +1,9 @@
 # portable/idem_inbox.sql is what "make portable" would write, and has nothing
 # that migration runners rewrite.
+#
+# Subject: portable
+# Depth: quick
+# Tags: smoke
 
 use strict;
 use warnings;

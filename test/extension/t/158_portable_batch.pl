@@ -1,7 +1,8 @@
 # The fast path of the portable idem_claim_many() leaves the same outcomes, records
 # and ledger as its loop.  A max_wait forces the loop.
 #
-# Tags: slow
+# Subject: portable
+# Depth: quick
 
 use strict;
 use warnings;

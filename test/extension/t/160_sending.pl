@@ -1,5 +1,9 @@
 # Unsent messages in both editions: prepared transactions, crashes, standbys,
 # dumps, logical replication, and a backlog in a table analyzed while empty.
+#
+# Subject: outbox
+# Depth: quick
+# Tags: smoke
 
 use strict;
 use warnings;

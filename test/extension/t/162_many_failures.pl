@@ -1,7 +1,8 @@
 # Taking, replaying and settling dead letters and unsent messages reads about as many
 # buffers with 100,000 stuck as with 1,000, in both editions, whatever the statistics say.
 #
-# Tags: slow
+# Subject: letter outbox
+# Depth: all
 
 use strict;
 use warnings;

@@ -1,7 +1,8 @@
 # Random calls on letters and unsent messages get the answers of a model, in both editions.
 # RANDOM_SEED and RANDOM_CALLS choose other runs.
 #
-# Tags: slow
+# Subject: letter outbox
+# Depth: all
 
 use strict;
 use warnings;

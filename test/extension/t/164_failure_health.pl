@@ -1,7 +1,8 @@
 # In both editions, idem_health() reports what keeps consumers from storing and retrying
 # failures, and the grants that a dump of an older version lacks.  Its hints repair both.
 #
-# Tags: slow
+# Subject: letter health
+# Depth: quick
 
 use strict;
 use warnings;

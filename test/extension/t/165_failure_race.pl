@@ -2,7 +2,8 @@
 # messages, in both editions.  Each takes effect once, and no copy becomes a mismatch
 # or takes the place of a correction.
 #
-# Tags: slow
+# Subject: letter
+# Depth: all
 
 use strict;
 use warnings;

@@ -1,6 +1,7 @@
 # Concurrent transactions on one key lose no wake-up and keep the order, in both editions.
 #
-# Tags: slow
+# Subject: letter
+# Depth: all
 
 use strict;
 use warnings;

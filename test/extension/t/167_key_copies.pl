@@ -1,6 +1,7 @@
 # A line goes on in order in a restored dump and on a former subscriber, in both editions.
 #
-# Tags: slow
+# Subject: letter
+# Depth: quick
 
 use strict;
 use warnings;

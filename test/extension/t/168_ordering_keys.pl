@@ -1,6 +1,8 @@
 # Ordering keys under concurrency, behind backlogs and in copies of the database, in both editions.
 #
-# Tags: slow
+# Subject: outbox
+# Depth: quick
+# Tags: no-coverage
 
 use strict;
 use warnings;

@@ -2,7 +2,8 @@
 # the production checklist, waits, prepared transactions and a synchronous standby.
 # sql/deliver.sql has the rest.  RANDOM_SEED selects other bytes.
 #
-# Tags: slow
+# Subject: letter
+# Depth: quick
 
 use strict;
 use warnings;

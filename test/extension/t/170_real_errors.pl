@@ -1,7 +1,9 @@
 # idem_cause() against the real errors of test/extension/causes/errors.csv, in both editions and in
 # several encodings.
 #
-# Tags: slow
+# Subject: letter
+# Depth: quick
+# Tags: no-coverage
 
 use strict;
 use warnings;

@@ -1,6 +1,7 @@
 # In both editions, the report of a failed retry does not bring back a letter that is gone.
 #
-# Tags: slow
+# Subject: letter
+# Depth: quick
 
 use strict;
 use warnings;

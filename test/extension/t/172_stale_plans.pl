@@ -1,7 +1,9 @@
 # A session keeps its plans until a table is next analyzed.  Those that it has made while
 # the inbox was empty must not read a whole index once that has filled.
 #
-# Tags: slow
+# Subject: letter outbox
+# Depth: quick
+# Tags: no-coverage
 
 use strict;
 use warnings;

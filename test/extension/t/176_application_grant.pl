@@ -1,7 +1,8 @@
 # idem_grant(role, 'application') lets a role act for every consumer, nothing else does, and the right
 # lasts.  094_checklist.pl has the ordinary path, and 231_other_roles.pl makes every call with it.
 #
-# Tags: slow
+# Subject: setup privileges
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,7 +1,8 @@
 # After a restore or a move, the manual's setup succeeds whichever role has registered a consumer,
 # turns the guards on, and leaves each consumer with its owner.
 #
-# Tags: slow
+# Subject: setup backup
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,6 +1,8 @@
 # No setting makes the log grow with the worker's visits, and no valid one with the connections.
 #
-# Tags: slow
+# Subject: worker
+# Depth: quick
+# Tags: internals pg19
 
 use strict;
 use warnings;

@@ -2,7 +2,8 @@
 # statement with each action that it names.  Then the retention passes, the operator takes
 # the first action of whatever is listed by then, and the effects are counted.
 #
-# Tags: slow
+# Subject: letter inbox
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,6 +1,8 @@
 # Settling an effect reads only that effect's message, however many others are unsent.
 #
-# Tags: slow
+# Subject: outbox
+# Depth: quick
+# Tags: no-coverage
 
 use strict;
 use warnings;

@@ -1,6 +1,7 @@
 # The hint of idem_health() returns the space that a backlog has left, and leaves no setting behind.
 #
-# Tags: slow
+# Subject: health
+# Depth: quick
 
 use strict;
 use warnings;

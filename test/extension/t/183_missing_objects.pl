@@ -2,7 +2,8 @@
 # inbox forget a message.  Claims and maintenance go on without
 # the objects that they do not use.
 #
-# Tags: slow
+# Subject: base
+# Depth: quick
 
 use strict;
 use warnings;

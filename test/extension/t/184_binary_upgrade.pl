@@ -1,7 +1,9 @@
 # pg_upgrade registers the extension before it creates the tables.  Afterwards the inbox has its
 # records, and a missing table is still an error.  test/upgrade/binary_upgrade.pl has the releases.
 #
-# Tags: slow host
+# Subject: update
+# Depth: quick
+# Tags: host
 
 use strict;
 use warnings;

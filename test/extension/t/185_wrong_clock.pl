@@ -1,7 +1,9 @@
 # What the manual promises for a system clock that is wrong for a while.  The
 # retention is 14 days, and a step counts at most ten naptimes, which are 30 hours.
 #
-# Tags: slow host
+# Subject: maintenance
+# Depth: quick
+# Tags: host no-sanitizer coverage
 # Packages: faketime
 
 use strict;

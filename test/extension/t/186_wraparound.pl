@@ -1,7 +1,8 @@
 # Claims, packing, vacuuming and expiry while transaction ids wrap around.  Packed
 # blocks and the state of maintenance store such ids, which no vacuum freezes.
 #
-# Tags: slow
+# Subject: maintenance
+# Depth: quick
 
 use strict;
 use warnings;

@@ -2,7 +2,8 @@
 # Either expiry goes on, or the log and idem_health() name the cause, and the hint
 # ends the stall.  ONLY=REGEX chooses among them.
 #
-# Tags: slow
+# Subject: worker maintenance
+# Depth: all
 
 use strict;
 use warnings;

@@ -1,7 +1,8 @@
 # What a DBA sees of maintenance: its steps, its phase, and who blocks it.
 # 187_stalls.pl has many more causes.
 #
-# Tags: slow
+# Subject: worker
+# Depth: quick
 
 use strict;
 use warnings;

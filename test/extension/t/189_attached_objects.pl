@@ -1,6 +1,7 @@
 # idem_health() names the foreign keys and the added columns that do harm, and no others.
 #
-# Tags: slow
+# Subject: health
+# Depth: quick
 
 use strict;
 use warnings;

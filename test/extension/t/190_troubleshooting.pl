@@ -1,7 +1,8 @@
 # Follows the diagnoses and remedies of docs/operations/troubleshooting.md on both editions, as the
 # role that idem_setup() was given.  099_administration.pl has the renames, clones and restores.
 #
-# Tags: slow
+# Subject: health
+# Depth: quick
 
 use strict;
 use warnings;

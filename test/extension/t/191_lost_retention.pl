@@ -1,7 +1,9 @@
 # A long idem_inbox.retention can get lost in many ways.  None of them lets the shorter value of
 # idem_set_retention() apply.
 #
-# Tags: slow host
+# Subject: maintenance
+# Depth: quick
+# Tags: host
 
 use strict;
 use warnings;

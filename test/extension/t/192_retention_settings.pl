@@ -1,7 +1,8 @@
 # Each value of the obsolete idem_inbox.retention counts, wherever it is set.  A call that it
 # keeps from shortening the retention names its source, and the hint removes it.
 #
-# Tags: slow
+# Subject: maintenance
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,6 +1,7 @@
 # The minimum retention: what it withstands, the advice about it, and how it travels.
 #
-# Tags: slow
+# Subject: maintenance
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,6 +1,7 @@
 # The script examples/citus/carry copies the minimum retention.  It needs no Citus for that.
 #
-# Tags: slow
+# Subject: maintenance citus
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,6 +1,7 @@
 # Packing deletes the rows of idem_record, but that never reaches a table that references them.
 #
-# Tags: slow
+# Subject: maintenance
+# Depth: quick
 
 use strict;
 use warnings;

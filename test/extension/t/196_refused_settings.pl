@@ -1,7 +1,8 @@
 # Without preloading, ALTER DATABASE and ALTER ROLE accept any setting.  idem_health()
 # reports exactly those that they refuse with the library, and its hint removes or corrects them.
 #
-# Tags: slow
+# Subject: health
+# Depth: quick
 
 use strict;
 use warnings;

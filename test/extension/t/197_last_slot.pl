@@ -1,6 +1,7 @@
 # An autostarted launcher gives back the server's last slot, unless it has had a worker.
 #
-# Tags: slow
+# Subject: worker
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,7 +1,8 @@
 # limits.md lists the settings to reset before a dump of a database that has left the extension.
 # They must be those that the documented installation has stored until 2.0, and the row's remedy must be enough.
 #
-# Tags: slow
+# Subject: move
+# Depth: quick
 
 use strict;
 use warnings;

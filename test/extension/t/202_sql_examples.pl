@@ -1,6 +1,7 @@
 # The trigger and the staging load in examples/sql/, on both editions.
 #
-# Tags: slow
+# Subject: examples
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,7 +1,8 @@
 # Follows docs/sql/plpgsql.md on all three forms.  Each request is one statement, under the roles that PostgREST has
 # on Supabase.  test/extension/portable/http_clients.js runs the page's JavaScript.
 #
-# Tags: slow
+# Subject: examples
+# Depth: quick
 
 use strict;
 use warnings;

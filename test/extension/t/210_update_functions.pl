@@ -1,7 +1,8 @@
 # The update from the last release waits for no consumer, none waits for it, and a transaction that
 # began on the old functions ends on the new ones.
 #
-# Tags: slow
+# Subject: update
+# Depth: quick
 
 use strict;
 use warnings;

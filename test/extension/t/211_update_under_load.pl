@@ -1,7 +1,9 @@
 # The extension is updated from the last release amid claims, sends, relays, retries and maintenance.
 # No call fails, each message takes effect once, and each outgoing one is published once.
 #
-# Tags: slow load
+# Subject: update
+# Depth: full
+# Tags: load
 
 use strict;
 use warnings;

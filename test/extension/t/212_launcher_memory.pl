@@ -1,6 +1,7 @@
 # The launcher's memory does not grow with its visits, whatever stats_fetch_consistency is.
 #
-# Tags: slow
+# Subject: worker
+# Depth: quick
 
 use strict;
 use warnings;

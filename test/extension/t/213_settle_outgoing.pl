@@ -1,7 +1,8 @@
 # The manual's statement for outgoing messages settles exactly those that it names, and locks
 # them in a publisher's order, in both editions.
 #
-# Tags: slow
+# Subject: outbox
+# Depth: quick
 
 use strict;
 use warnings;

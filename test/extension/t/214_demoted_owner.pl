@@ -2,7 +2,9 @@
 # one updates it.  The inbox works, its dumps have the same grants, and no lesser role gains anything.
 # test/upgrade/foreign_code.pl does the update on each release's own build.
 #
-# Tags: slow host
+# Subject: privileges update
+# Depth: quick
+# Tags: host coverage
 
 use strict;
 use warnings;

@@ -6,7 +6,8 @@
 #
 # By default, only the consumers' calls meet.  ALL_PAIRS=yes adds the operators' calls.
 #
-# Tags: slow
+# Subject: claim attempt letter
+# Depth: quick
 
 use strict;
 use warnings;

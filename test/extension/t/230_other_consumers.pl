@@ -1,6 +1,7 @@
 # Every call for one consumer leaves an older and a newer consumer with the same ids untouched.
 #
-# Tags: slow
+# Subject: consumer interface
+# Depth: quick
 
 use strict;
 use warnings;

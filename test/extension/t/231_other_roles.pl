@@ -2,7 +2,8 @@
 # even with all other grants, and in a session that the owner has just used.  It answers a role
 # of the kind "application" as it does the owner.
 #
-# Tags: slow
+# Subject: privileges interface
+# Depth: quick
 
 use strict;
 use warnings;

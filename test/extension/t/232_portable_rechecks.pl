@@ -1,7 +1,9 @@
 # What the portable edition reads again after a wait or a lock, where the extension waits
 # differently.  The specs named recheck_* have the races that both editions share.
 #
-# Tags: slow
+# Subject: portable
+# Depth: quick
+# Tags: coverage
 
 use strict;
 use warnings;

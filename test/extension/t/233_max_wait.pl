@@ -1,7 +1,8 @@
 # Every call with max_wait meets each wait that max_wait limits.  It gives up once max_wait
 # has passed, and gets its usual answer if the wait ends in time.
 #
-# Tags: slow
+# Subject: claim interface
+# Depth: quick
 
 use strict;
 use warnings;

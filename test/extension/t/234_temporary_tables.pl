@@ -2,7 +2,8 @@
 # of PostgreSQL and of the inbox.  A function that runs as the inbox's owner would use those
 # tables and their row types, unless its search_path puts pg_temp last.
 #
-# Tags: slow
+# Subject: privileges interface
+# Depth: quick
 
 use strict;
 use warnings;

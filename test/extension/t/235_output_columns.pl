@@ -1,7 +1,8 @@
 # Every column of every public view, and of every public function with output parameters, has an
 # expected value.  For any two columns, some row tells them apart, so that a swap cannot pass.
 #
-# Tags: slow
+# Subject: interface
+# Depth: quick
 
 use strict;
 use warnings;

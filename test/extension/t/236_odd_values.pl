@@ -6,7 +6,8 @@
 # The functions come from the catalog.  Each starts from the plain calls in @rows, or else from its
 # first row in IdemConsumerCalls.pm.  Its arguments must follow %rule, unless @exceptions says otherwise.
 #
-# Tags: slow
+# Subject: base interface
+# Depth: quick
 
 use strict;
 use warnings;

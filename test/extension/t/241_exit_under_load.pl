@@ -2,7 +2,9 @@
 # messages and maintenance packs: a pilot, the switch, the way back, and the removal of the inbox.
 # Each acknowledged message must have one effect.  The controls skip a step, and must double some.
 #
-# Tags: slow load
+# Subject: examples
+# Depth: full
+# Tags: load
 
 use strict;
 use warnings;

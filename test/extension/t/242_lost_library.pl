@@ -1,6 +1,7 @@
 # After a crash, the library no longer loads.  The steps of docs/operations/exit.md lose no record.
 #
-# Tags: slow
+# Subject: move
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,6 +1,7 @@
 # The scheduled check of docs/operations/monitoring.md finds a damaged block before anything else does.
 #
-# Tags: slow
+# Subject: health
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,7 +1,8 @@
 # The move without the library gives the same inbox as the usual one.  This keeps
 # portable/without-library.sql in step with the format that the library writes.
 #
-# Tags: slow
+# Subject: history move
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,6 +1,7 @@
 # The move without the library refuses an inbox that it cannot read whole, and then changes nothing.
 #
-# Tags: slow
+# Subject: move
+# Depth: quick
 
 use strict;
 use warnings;

@@ -1,7 +1,8 @@
 # The manual's steps whose time grows with the inbox end although the database has the checklist's
 # timeouts, which are 100 ms here.  Each step is held up for longer, in a statement and after it.
 #
-# Tags: slow
+# Subject: move
+# Depth: quick
 
 use strict;
 use warnings;

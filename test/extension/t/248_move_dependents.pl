@@ -1,7 +1,8 @@
 # Each of the manual's commands for a move refuses before the export if a user's objects depend on
 # the inbox.  Its hint loses no data, and the other scripts leave such objects to their caller.
 #
-# Tags: slow
+# Subject: move
+# Depth: quick
 
 use strict;
 use warnings;

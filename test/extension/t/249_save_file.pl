@@ -1,4 +1,8 @@
 # idem_inbox_save.sql does not replace an earlier file, which may be the only copy.
+#
+# Subject: backup
+# Depth: quick
+# Tags: smoke
 
 use strict;
 use warnings;

@@ -1,6 +1,7 @@
 # What claims and maintenance meet in a busy inbox: large backlogs, and other sessions' locks.
 #
-# Tags: slow
+# Subject: claim maintenance
+# Depth: quick
 
 use strict;
 use warnings;

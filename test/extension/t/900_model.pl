@@ -1,6 +1,8 @@
 # The model of the storage holds, and fails with each planted fault.
 #
-# Tags: slow host
+# Subject: history
+# Depth: all
+# Tags: host no-sanitizer
 # Packages: spin
 
 use strict;
