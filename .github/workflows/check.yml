@@ -26,7 +26,7 @@ jobs:
           postgres-version: ${{ matrix.postgres }}
           dev-files: true
       # Naming the shell turns on pipefail.
-      - run: make check SUITE=server 2>&1 | tee "$RUNNER_TEMP/check.log"
+      - run: make check DEPTH=all SUBJECT=-host 2>&1 | tee "$RUNNER_TEMP/check.log"
         shell: bash
       # The log has the diffs of failed tests, and the server logs of failed TAP tests.
       - if: ${{ failure() }}

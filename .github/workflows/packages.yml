@@ -8,11 +8,11 @@ jobs:
       fail-fast: false
       matrix:
         legs:
-          - lint clients hosts few-latest console
-          - contract adapters
-          - dotnet buses e2e bookstore
-          - rabbitmq kafka tls few-bad-days
-          - programs old-runners old-inbox portable
+          - --full lint python-node console
+          - --all contract
+          - --full dotnet examples
+          - --full rabbitmq kafka tls bad-days
+          - --all compatibility portable
     uses: ./.github/workflows/legs.yml
     with:
       legs: ${{ matrix.legs }}

@@ -1,7 +1,6 @@
-# The end-to-end tests of what is written in C#.  They are part of "make check"
+# The end-to-end tests of what is written in C#.  "make check TESTS=dotnet" runs them
 # where there is a .NET SDK, which no script of this project installs.
 
-dotnet_tests=${DOTNET_PARTS:-dotnet buses nuget_packages bus_chain nservicebus}
 dotnet_programs=test/examples/e2e/dotnet/build
 dotnet_packages="rabbitmq-server pgbouncer python3-pika python3-psycopg"
 

@@ -1,5 +1,5 @@
 # A throw-away root with Debian's packages, for the scripts behind "make
-# check-all" and "make check-package".  Needs sandbox.sh, and root's rights.
+# check-versions" and "make check-package".  Needs sandbox.sh, and root's rights.
 
 # root_make DIRECTORY SUITES PACKAGES [MMDEBSTRAP-OPTION...]: makes a root of
 # the first suite, and of the others for packages that it lacks, from the

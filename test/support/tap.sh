@@ -1,28 +1,78 @@
 # shellcheck shell=bash
-# Selects and runs the TAP tests.  CONTRIBUTING.md describes their tags.
+# Selects and runs the TAP tests.  Each file's header has these lines, of which the last two are optional:
+#
+#     # Subject: letter outbox     what it tests; some of $tap_subjects
+#     # Depth: quick               the least depth that runs it: quick, full or all
+#     # Tags: host clock           some of those below
+#     # Packages: postgresql-%-cron    Debian packages to install, with % for the major version
+#
+#     smoke          It takes seconds, and is part of a plain "make check" and "make installcheck".
+#     host           It needs more than PostgreSQL and Perl.
+#     load           It keeps the server busy with many clients, so it waits for the other files.
+#     internals      It depends on the server's internals, so the other major versions get it.
+#     pg19           PostgreSQL 19 gets it, beside the subject portable.
+#     processes      A server that does not fork gets it.
+#     clock          "make check-dates" runs it.
+#     crash          "make check-portable" repeats it on that edition.
+#     coverage       "make coverage" needs it, despite its depth, its subject or the tag host.
+#     no-coverage    It reaches lines by chance, or takes long.
+#     no-sanitizer   It measures memory, needs a driver or another preloaded library, or runs no C code.
+#     no-valgrind    It needs many races, or would take hours.
 
-# tap_files SUITE: prints the suite's files, the slow ones first so that they
-# do not run alone at the end.
+# Most are folders of src/ and schema/.
+tap_subjects="attempt backup base citus claim consumer examples health history inbox interface legacy letter
+    maintenance manual move outbox portable privileges setup stream table tools update watch worker"
+tap_tags="smoke host load internals pg19 processes clock crash coverage no-coverage no-sanitizer no-valgrind"
+
+# tap_files DEPTH [WORD...]: prints the files up to that depth.  If there are words, a file needs
+# one of them as a subject or tag, and must have none of those that begin with a minus sign.
+# The short files follow the long ones, which would otherwise run alone at the end.  Those under load are last.
 tap_files()
 {
-    local file tags slow='' others=''
-
-    while read -r file tags; do
-        [[ $tags =~ ^((slow|host|load)\ *)*$ ]] ||
-            die "$file: unknown tag in \"$tags\"; the tags are slow, host and load"
-        case $1 in
-            quick) [ -z "$tags" ] || continue ;;
-            rest) [ -n "$tags" ] || continue ;;
-            server) [[ $tags != *host* ]] || continue ;;
-            load) [[ $tags == *load* ]] || continue ;;
-        esac
-        case $tags in
-            *slow*) slow+="$file " ;;
-            *) others+="$file " ;;
-        esac
-    done <<<"$(awk 'FNR == 1 { printf "%s%s", (NR > 1 ? "\n" : ""), FILENAME }
-        sub(/^# Tags:/, " ") { printf "%s", $0 }' test/extension/t/*.pl)"
-    echo "$slow$others"
+    awk -v depth="$1" -v words="${*:2}" -v subjects="${tap_subjects//$'\n'/}" -v tags="$tap_tags" '
+        function fail(text) {
+            print text "; see test/support/tap.sh" | "cat >&2"
+            failed = 1
+        }
+        function has(list, word) { return index(" " list " ", " " word " ") }
+        function note(known,    i) {
+            for (i = 3; i <= NF; i++) {
+                if (!has(known, $i))
+                    fail(FILENAME ": unknown word \"" $i "\" after " $2)
+                labels[FILENAME] = labels[FILENAME] " " $i
+            }
+        }
+        function is_selected(file,    i, is_needed, is_found) {
+            for (i in selection)
+                if (selection[i] !~ /^-/) {
+                    is_needed = 1
+                    is_found += has(labels[file], selection[i])
+                } else if (has(labels[file], substr(selection[i], 2)))
+                    return 0
+            return rank[depths[file]] <= rank[depth] && (is_found || !is_needed)
+        }
+        /^# Subject: / { note(subjects); has_subject[FILENAME] = 1 }
+        /^# Depth: / { depths[FILENAME] = $3 }
+        /^# Tags: / { note(tags) }
+        END {
+            rank["quick"] = 1; rank["full"] = 2; rank["all"] = 3
+            split(words, selection, " ")
+            for (i in selection)
+                if (!has(subjects " " tags, substr(selection[i], selection[i] ~ /^-/ ? 2 : 1)))
+                    fail("unknown subject or tag \"" selection[i] "\"")
+            for (i = 1; i < ARGC; i++) {
+                file = ARGV[i]
+                if (!(file in has_subject) || !(depths[file] in rank))
+                    fail(file ": the header needs \"# Subject:\" and \"# Depth:\"")
+                else if (is_selected(file)) {
+                    group = has(labels[file], "load") ? 3 : has(labels[file], "smoke") ? 2 : 1
+                    files[group] = files[group] file " "
+                }
+            }
+            if (failed)
+                exit 1
+            print files[1] files[2] files[3]
+        }' test/extension/t/*.pl
 }
 
 # tap_packages FILE...: prints the packages that these tests need.

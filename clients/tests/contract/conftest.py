@@ -24,9 +24,10 @@ def cases_of(function):
     reach = Reach(**marks[0].kwargs) if marks else Reach()
     if not reach.holds_for(os.environ["RELEASE"], os.environ["INBOX_RELEASE"]):
         return []
-    scope, wants_one = os.environ.get("SCOPE"), os.environ.get("EDITION") == "either"
+    depth = "exhaustive" if os.environ.get("EXHAUSTIVE") == "yes" else os.environ["DEPTH"]
+    wants_one = os.environ["EDITION"] == "either"
     return [(runner, edition) for runner in RUNNERS
-            for edition in reach.editions_for(runner, list(BUILDS), scope, wants_one)]
+            for edition in reach.editions_for(runner, list(BUILDS), depth, wants_one)]
 
 
 def pytest_generate_tests(metafunc):

@@ -15,7 +15,7 @@ def _is_at_least(version: str, oldest: str | None) -> bool:
 class Reach:
     """The fields are the options of the marker scenario."""
 
-    quick: bool = False  # It is part of SCOPE=quick.
+    quick: bool = False  # It is part of DEPTH=quick.
     adapters: bool = False  # It runs on every adapter too, on one edition.
     any_edition: bool = False  # The edition plays no part, so one is enough.
     any_runtime: bool = False  # Python's two runners share this code, so asyncio is left out.
@@ -28,15 +28,17 @@ class Reach:
         """These are the versions of the packages and of the inbox, or empty for the work tree."""
         return _is_at_least(release, self.since) and _is_at_least(inbox_release, self.inbox_since)
 
-    def editions_for(self, runner, available, scope, wants_one):
-        if (self.only and runner not in self.only) or (scope == "quick" and not self.quick):
+    def editions_for(self, runner, available, depth, wants_one):
+        if (self.only and runner not in self.only) or (depth == "quick" and not self.quick):
             return []
         editions = [each for each in available if self.edition in (None, each)]
-        if scope == "full":
+        if depth == "exhaustive":
             return editions
         if self.any_runtime and runner == "asyncio":
             return []
-        if scope == "short" and runner == "asyncio" and not (self.quick or self.only):
+        if depth == "full" and runner == "asyncio" and not (self.quick or self.only):
+            return []
+        if depth == "full" and runner not in PLAIN_RUNNERS and not self.quick:
             return []
         if runner in PLAIN_RUNNERS:
             # Python's two runners share their SQL, so asyncio repeats only the main scenarios.
