@@ -2,7 +2,7 @@
 # statement outside a transaction block, and expects the same output.
 #
 # Subject: history
-# Depth: quick
+# Depth: full
 
 use strict;
 use warnings;

@@ -2,7 +2,7 @@
 # idem_pack() between the steps.  The expected output is the same.
 #
 # Subject: history
-# Depth: quick
+# Depth: full
 
 use strict;
 use warnings;

@@ -2,7 +2,7 @@
 # timeouts, which are 100 ms here.  Each step is held up for longer, in a statement and after it.
 #
 # Subject: move
-# Depth: quick
+# Depth: full
 
 use strict;
 use warnings;
