@@ -40,6 +40,14 @@ SELECT entry, cause, messages FROM idem_causes ORDER BY 1;
 SELECT reason, state, count(*), count(message_id), count(age) FROM idem_attention GROUP BY 1, 2 ORDER BY 1, 2;
 RESET ROLE;
 
+-- nor do the operators' views show any, if it is granted those
+SELECT idem_settle('2one', 'c', 'letter', 'dismiss');
+SELECT * FROM quoting() WHERE view IN ('idem_dead_letters', 'idem_dismissals');
+GRANT SELECT ON idem_dead_letters, idem_dismissals TO regress_idem_watcher;
+SET ROLE regress_idem_watcher;
+SELECT * FROM quoting() WHERE view IN ('idem_dead_letters', 'idem_dismissals');
+RESET ROLE;
+
 DROP FUNCTION quoting;
 DROP OWNED BY regress_idem_watcher, regress_idem_operator;
 DROP EXTENSION idem_inbox;
