@@ -83,7 +83,7 @@ def test_the_inboxes_move_to_the_coordinator(routed):
 
 
 def test_a_routed_call_alone_can_be_lost(routed):
-    """The limit that examples/citus/README.md states: Citus takes the call for a read."""
+    """The limit that docs/operations/scaling.md states: Citus takes the call for a read."""
     with routed.coordinator.connect() as connection:
         with connection.transaction():
             connection.execute("""SELECT idem_fail('bad', 'inventory.reserve-stock', 'bug', 'x')

@@ -1,4 +1,4 @@
-# Runs the blocks of examples/migration/README.md while six consumers race for
+# Runs the blocks of docs/start/migration.md while six consumers race for
 # messages and maintenance packs: a pilot, the switch, the way back, and the removal of the inbox.
 # Each acknowledged message must have one effect.  The controls skip a step, and must double some.
 #
@@ -22,7 +22,7 @@ use Time::HiRes qw(usleep);
 
 my $node = start_server(preload => 1, conf => [ 'deadlock_timeout = 50ms', 'log_statement = none' ]);
 my $fixtures = IdemPortable::path('test/support/migration');
-my ($pilot, $compare) = map { example('examples/migration/README.md', $_) } qw(pilot compare);
+my ($pilot, $compare) = map { example('docs/start/migration.md', $_) } qw(pilot compare);
 my ($pgbench, $complaints, $observer);
 
 sub await_true

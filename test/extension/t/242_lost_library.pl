@@ -61,7 +61,7 @@ $node->append_conf('postgresql.conf', "dynamic_library_path = '$directory:$path'
 $node->restart;
 
 my $standby = copy_of_server('standby', has_streaming => 1);
-as('migrator', example('examples/migration/README.md', 'pilot'));
+as('migrator', example('docs/start/migration.md', 'pilot'));
 as('administrator', q{CREATE PUBLICATION everything FOR ALL TABLES; SELECT pg_create_logical_replication_slot('changes', 'pgoutput')});
 as('app', claims(2000) . 'SELECT inbox.idem_pack();' . claims(3000));
 

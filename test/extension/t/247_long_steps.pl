@@ -10,7 +10,7 @@ use warnings;
 use File::Copy qw(copy);
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
-use IdemExamples qw(blocks_of example);
+use IdemExamples qw(example);
 use IdemMigration qw(start_server create_database step);
 use IdemPortable;
 use IdemStarter qw($page $moving_page starter_script);
@@ -120,11 +120,11 @@ sub create_inbox
 
 sub test_imports
 {
-	my ($import) = grep { /^-- step 3\n.*FROM "InboxMessages" WHERE/s } map { $_->{text} } blocks_of('examples/migration/README.md');
+	my $import = example('docs/start/migration.md', 'import');
 
 	is(ends('an import', 'app', in_long_transaction($import)), "20\n", 'and records each message');
 	is(ends('the import in batches', 'app', in_psql(step('step 3, in batches'))), "21\n", 'and finds them recorded');
-	is(ends("the pilot's comparison", 'app', in_psql(example('examples/migration/README.md', 'compare'))), "0\n", 'and misses none');
+	is(ends("the pilot's comparison", 'app', in_psql(example('docs/start/migration.md', 'compare'))), "0\n", 'and misses none');
 
 	sql('TRUNCATE "InboxMessages"');
 	is(ends('copying back', 'administrator', in_psql(step('copying back') =~ s/inventory.reserve-stock/billing/r)), "20\n", 'and fills the table');
