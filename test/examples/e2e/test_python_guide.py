@@ -1,4 +1,4 @@
-"""The function for AsyncConnection in docs/sql/python.md. test_recipes.py has its bad days."""
+"""The functions for psycopg in docs/sql/python.md. test_recipes.py has their bad days."""
 import asyncio
 import itertools
 import types
@@ -8,11 +8,13 @@ import pytest
 from guides import invoices, migrate, on_both_editions
 from manual import example
 from network import Network
-from psycopg import AsyncConnection, Error
+from psycopg import AsyncConnection, Connection, Error, IsolationLevel
 from waiting import TIMEOUT
 
 page = types.ModuleType("page")
 exec(example("docs/sql/python.md", "async"), vars(page))
+blocking = types.ModuleType("blocking")
+exec(example("docs/sql/python.md", "psycopg"), vars(blocking))
 
 
 @pytest.fixture
@@ -27,6 +29,22 @@ def connect(server, database):
         network.latency = 0.005
         yield lambda **options: AsyncConnection.connect(
             port=network.port, user=database.info.dbname, **options)
+
+
+@on_both_editions
+@pytest.mark.parametrize("autocommit", [False, True])
+def test_once_keeps_the_connections_settings_and_no_write_after_a_rollback(database, autocommit):
+    def work(tx: Connection) -> None:
+        tx.execute("INSERT INTO invoice VALUES (current_setting('transaction_isolation'))")
+
+    with Connection.connect(user=database.info.dbname, autocommit=autocommit) as db:
+        db.isolation_level = IsolationLevel.SERIALIZABLE
+        with pytest.raises(blocking.LostClaim):
+            blocking.once(db, "a", "billing", lambda tx: (tx.rollback(), work(tx)))
+        assert (db.autocommit, invoices(database)) == (autocommit, [])
+        for has_run in True, False:
+            assert (blocking.once(db, "a", "billing", work), db.autocommit) == (has_run, autocommit)
+    assert invoices(database) == ["serializable"]
 
 
 async def deliver(db, message):
