@@ -1,5 +1,6 @@
 """A relay on loopback between the runners and their server, which can fail as a network does."""
 import math
+import queue
 import socket
 import threading
 import time
@@ -19,6 +20,22 @@ def in_background(work, *arguments):
 def _hang_up(end):
     with suppress(OSError):
         end.shutdown(socket.SHUT_RDWR)
+
+
+def _delayed(pieces, seconds):
+    """Yields each piece that long after its arrival, so the pieces of one answer wait together."""
+    arrivals = queue.SimpleQueue()
+
+    def receive():
+        with suppress(OSError):
+            for piece in pieces:
+                arrivals.put((time.monotonic() + seconds, piece))
+        arrivals.put(None)
+
+    in_background(receive)
+    for due, piece in iter(arrivals.get, None):
+        time.sleep(max(0, due - time.monotonic()))
+        yield piece
 
 
 class Link:
@@ -82,13 +99,12 @@ class Link:
             self._client.close()
 
     def _forward_answers(self):
+        answers = iter(lambda: self._server.recv(65536), b"")
         with suppress(OSError):
-            while data := self._server.recv(65536):
+            for data in _delayed(answers, self.latency) if self.latency else answers:
                 if self.loses_commit and COMMIT_COMPLETE in data:
                     self.has_lost_commit = True
                     break
-                if self.latency:
-                    time.sleep(self.latency)
                 if not (self.is_silent or self.loses_answers):
                     self._is_answered = True
                     self._client.sendall(data)
