@@ -66,8 +66,7 @@ tuned_vacuum_time()
         "VACUUM (PARALLEL 0) tuned_inbox"
 }
 
-# script SYSTEM KIND.  The systems four_statements and five_statements store nothing.
-# These kinds are a single claim:
+# script SYSTEM KIND.  These kinds are a single claim:
 #
 #     claim        each statement in a round trip of its own
 #     checked      the same, and dated gets a fifth statement, which notices a swallowed error
@@ -82,7 +81,6 @@ script()
 
     [ "$1" != portable ] || schema=portable
     case $1,$2 in
-        *_statements,*) first="SELECT $new_id;" ;;
         tuned,batch) first="INSERT INTO tuned_inbox SELECT unnest($ids), now(), 1 ON CONFLICT DO NOTHING;" ;;
         inbox,piped) first="SELECT idem_claim_strict($new_id, '$consumer');" ;;
         dated,piped) first="INSERT INTO daily_inbox VALUES ($new_id, $now, 1);" ;;
@@ -91,8 +89,8 @@ script()
         *,batch) first="SELECT count(*) FROM $schema.idem_claim_many($ids, '$consumer');" ;;
     esac
     case $1,$2 in
-        five_statements,* | dated,checked) last="SELECT true;" ;;
-        four_statements,* | tuned,* | probed,* | dated,*) last="" ;;
+        dated,checked) last="SELECT true;" ;;
+        tuned,* | probed,* | dated,*) last="" ;;
         *,deliver) last="SELECT $schema.idem_done();" ;;
         *) last="SELECT $schema.idem_complete();" ;;
     esac
