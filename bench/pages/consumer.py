@@ -1,0 +1,118 @@
+"""consumer.py LIBRARY URL...: the Python side of measure.py. The module printed is the page's."""
+import asyncio
+import sys
+from collections.abc import Callable
+from typing import Any
+from urllib.parse import urlsplit
+
+import printed
+import psycopg
+
+CONSUMER = "inventory"
+CLAIM = "INSERT INTO tuned_inbox VALUES (CAST(%s AS uuid), now(), 1) ON CONFLICT DO NOTHING"
+WORK = "INSERT INTO shipment VALUES (%s)"
+
+Deliver = Callable[[list[str]], None]
+
+library, *urls = sys.argv[1:]
+
+
+def choose(url: str, with_inbox: Callable[[str], object],
+           with_table: Callable[[str], object]) -> Deliver:
+    def deliver(ids: list[str]) -> None:
+        for message in ids:
+            handle(message)
+
+    handle = with_table if url.endswith("/tuned") else with_inbox
+    return deliver
+
+
+def on_psycopg(url: str) -> Deliver:
+    db = psycopg.connect(url, autocommit=True, prepare_threshold=None)
+
+    def with_inbox(message: str) -> None:
+        printed.once(db, message, CONSUMER, lambda tx: tx.execute(WORK, [message]))
+
+    def with_table(message: str) -> None:
+        with db.transaction():
+            if db.execute(CLAIM, [message]).rowcount:
+                db.execute(WORK, [message])
+
+    return choose(url, with_inbox, with_table)
+
+
+def on_asyncio(url: str) -> Deliver:
+    loop = asyncio.new_event_loop()
+    db = loop.run_until_complete(
+        psycopg.AsyncConnection.connect(url, autocommit=True, prepare_threshold=None))
+
+    async def with_inbox(message: str) -> None:
+        await printed.once_async(db, message, CONSUMER, lambda tx: tx.execute(WORK, [message]))
+
+    async def with_table(message: str) -> None:
+        async with db.transaction():
+            if (await db.execute(CLAIM, [message])).rowcount:
+                await db.execute(WORK, [message])
+
+    async def deliver(ids: list[str]) -> None:
+        for message in ids:
+            await handle(message)
+
+    handle = with_table if url.endswith("/tuned") else with_inbox
+    return lambda ids: loop.run_until_complete(deliver(ids))
+
+
+def on_django(url: str) -> Deliver:
+    import django
+    from django.conf import settings
+    from django.db import connections, transaction
+
+    if not settings.configured:
+        settings.configure(DATABASES={"default": {}} | {
+            alias: {"ENGINE": "django.db.backends.postgresql", "NAME": parts.path[1:],
+                    "USER": parts.username, "HOST": parts.hostname, "PORT": parts.port}
+            for alias, parts in zip(urls, map(urlsplit, urls), strict=True)})
+        django.setup()
+
+    def execute(statement: str, message: str) -> Any:
+        with connections[url].cursor() as cursor:
+            cursor.execute(statement, [message])
+            return cursor.rowcount
+
+    def with_inbox(message: str) -> None:
+        printed.once(message, CONSUMER, lambda: execute(WORK, message), using=url)
+
+    def with_table(message: str) -> None:
+        with transaction.atomic(url):
+            if execute(CLAIM, message):
+                execute(WORK, message)
+
+    return choose(url, with_inbox, with_table)
+
+
+def on_sqlalchemy(url: str) -> Deliver:
+    from sqlalchemy import create_engine, text
+    from sqlalchemy.orm import sessionmaker
+
+    sessions = sessionmaker(create_engine(url.replace("postgresql:", "postgresql+psycopg:")))
+    claim, work = CLAIM % ":id", WORK % ":id"
+
+    def with_inbox(message: str) -> None:
+        printed.once(sessions, message, CONSUMER,
+                     lambda session: session.execute(text(work), {"id": message}))
+
+    def with_table(message: str) -> None:
+        with sessions.begin() as session:
+            if session.execute(text(claim), {"id": message}).rowcount:
+                session.execute(text(work), {"id": message})
+
+    return choose(url, with_inbox, with_table)
+
+
+connect = {"psycopg": on_psycopg, "asyncio": on_asyncio, "django": on_django,
+           "sqlalchemy": on_sqlalchemy}[library]
+targets = [connect(url) for url in urls]
+for line in sys.stdin:
+    target, *ids = line.split()
+    targets[int(target)](ids)
+    print("done", flush=True)
