@@ -3,10 +3,11 @@
 #
 # The run plays one simulated minute after another, with the true number of messages between two
 # checkpoints.  The partitions of daily.sql play a whole day, because the day's index grows until
-# midnight.  Only that day's partition is written, so the earlier ones stay empty.  The extension is
-# full, and plays an eighth of its retention, or five hours if that is more.  A single table is full
-# too, and plays a fifth of its retention, which is when autovacuum starts by default.  The text of
-# partitions.sh lists the further shortcuts for a busy inbox.
+# midnight.  Only that day's partition is written, so the earlier ones stay empty, and their lock
+# and probe are skipped, since they write no WAL.  The extension is full, and plays an eighth of its
+# retention, or five hours if that is more.  A single table is full too, and plays a fifth of its
+# retention, which is when autovacuum starts by default.  The text of partitions.sh lists the
+# further shortcuts for a busy inbox.
 
 # shellcheck source=bench/inbox.sh
 . "$(dirname "$0")/inbox.sh"

@@ -108,17 +108,16 @@ added()
 # row NAME OURS TUNED PLAIN
 row()
 {
-    printf '| %s | %s | %.1f | %.1f | %.1f | %.2f | %.2f |\n' "$1" "$kind" "$2" "$3" "$4" \
-        "$(calc "$2 / $3")" "$(calc "$2 / $4")"
+    printf '| %s | %s | %.1f | %.1f | %.1f |\n' "$1" "$kind" "$2" "$3" "$4"
 }
 
 cat <<TEXT
 ## Instructions per claim
 
-The table shows what one claim with its completion, or one INSERT, adds to its transaction, with $rows records.
+These are the thousands of instructions that one claim with its completion, or one INSERT, adds to its transaction, with $rows records.
 
-| Message | Ids | Extension, thousand instructions | Tuned table, thousand instructions | Plain table, thousand instructions | Ratio to the tuned table | Ratio to the plain table |
-|---|---|--:|--:|--:|--:|--:|
+| Message | Ids | Extension | Tuned table | Plain table |
+|---|---|--:|--:|--:|
 TEXT
 for kind in ${KINDS:-uuid4}; do
     prepare "$kind"
@@ -137,5 +136,5 @@ for kind in ${KINDS:-uuid4}; do
 done
 cat <<TEXT
 
-Command: \`make bench BENCH=instructions\`. Counted by callgrind, without full-page images.
+Command: \`make bench BENCH=instructions\`.
 TEXT

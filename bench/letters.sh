@@ -95,10 +95,10 @@ each()
 cat <<TEXT
 ## Instructions per stored message
 
-The table shows the instructions that a message of 200 bytes needs to be stored, taken in a batch
+These are the thousands of instructions that a message of 200 bytes needs to be stored, taken in a batch
 of $batch, and claimed. The last column is for a new message that \`idem_deliver()\` and \`idem_done()\` process instead.
 
-| Edition | Receive, thousands | Take, thousands | Claim, thousands | Total, thousands | Ratio to an ordinary claim | A delivery, thousands |
+| Edition | Receive | Take | Claim | Total | Ratio to an ordinary claim | A delivery |
 |---|--:|--:|--:|--:|--:|--:|
 TEXT
 for edition in extension portable; do
@@ -110,5 +110,5 @@ for edition in extension portable; do
 done
 cat <<TEXT
 
-Command: \`make bench BENCH=letters\`. Counted by callgrind over $messages messages, without full-page images.
+Command: \`make bench BENCH=letters\`.
 TEXT

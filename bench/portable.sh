@@ -107,7 +107,7 @@ count_instructions()
 cat <<'TEXT'
 ## The portable edition
 
-The figures are the instructions that a claim and its `idem_complete()` add, with random UUIDs as text. A stream position is
+These are the thousands of instructions that a claim and its `idem_complete()` add, with random UUIDs as text. A stream position is
 compared with an UPDATE of an offsets table.
 TEXT
 filled=0 positions=0
@@ -116,10 +116,10 @@ for size in $sizes; do
     filled=$size
     cat <<TEXT
 
-| Claim, with $size records | Portable edition, thousand instructions | Plain table, thousand instructions | Ratio |
+| Claim, with $size records | Portable edition | Plain table | Ratio |
 |---|--:|--:|--:|
 TEXT
     count_instructions
 done
 echo
-echo "Command: \`make bench BENCH=portable\`. Counted by callgrind."
+echo "Command: \`make bench BENCH=portable\`."

@@ -1,6 +1,6 @@
 #!/bin/bash
 # report.sh [VARIABLE...]: copies each $results/NAME.md between <!-- NAME --> and <!-- end -->, in
-# docs/internals/benchmarks.md if that has the marker, and otherwise in bench/README.md.  Those of the variables that are set
+# docs/internals/benchmarks.md if that has the marker.  Those of the variables that are set
 # become part of the command shown.
 
 set -eu
@@ -21,12 +21,12 @@ Measured on PostgreSQL $(pg_config --version | cut -d ' ' -f 2) in the C locale,
 ($(lscpu | sed -n 's/^Model name: *//p' | head -n 1)) shared by clients and server.
 TEXT
 
+document=$top/docs/internals/benchmarks.md
 for file in "$results"/*.md; do
     name=$(basename "$file" .md)
-    document=$top/docs/internals/benchmarks.md
-    grep -qx "<!-- $name -->" "$document" || document=$top/bench/README.md
     if ! grep -qx "<!-- $name -->" "$document"; then
-        printf '\n<!-- %s -->\n<!-- end -->\n' "$name" >>"$document"
+        echo "the page has no marker for $name, so it was only printed" >&2
+        continue
     fi
     {
         sed "/^<!-- $name -->\$/q" "$document"

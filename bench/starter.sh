@@ -66,12 +66,8 @@ starter=$(thousands 1) portable=$(thousands 2) plain=$(thousands 3)
 cat <<TEXT
 ## The starter inbox
 
-[The starter](../docs/start/starter.md) and the portable edition have their guards on, and each system
-holds $rows random UUIDs. The instructions are those of a new message's whole transaction.
+With its guards on and $rows records, [the starter](../start/starter.md) takes $(calc "$starter" %.0f) thousand instructions for a new message's whole transaction.
+That is $(calc "$starter / $portable" %.2f) times as many as the portable edition, and $(calc "$starter / $plain" %.2f) times as many as the plain table. A record takes $bytes bytes, and $plain_bytes in the plain table.
 
-| Thousand instructions | Instructions, ratio to the portable edition | Instructions, ratio to the plain table | Bytes per record | Bytes, ratio to the plain table |
-|--:|--:|--:|--:|--:|
-| $(calc "$starter" %.0f) | $(calc "$starter / $portable" %.2f) | $(calc "$starter / $plain" %.2f) | $bytes | $(calc "$bytes / $plain_bytes" %.2f) |
-
-Command: \`make bench BENCH=starter\`. Counted by callgrind.
+Command: \`make bench BENCH=starter\`.
 TEXT

@@ -66,8 +66,5 @@ Afterwards, a retained record takes this many bytes on disk, including the index
 |---|--:|--:|--:|--:|--:|
 $(cat "$work/sizes")
 
-The extension plays an eighth of its retention. A single table plays a fifth, and then gets one VACUUM. The partitions play one day,
-so only that day's partition is filled. Their lock and probe are skipped, since they write no WAL.
-
 Command: \`make bench BENCH=wal\`.
 TEXT
