@@ -21,7 +21,7 @@ top=$(cd "$(dirname "$0")/.." && pwd)
 . "$top/test/support/rabbitmq.sh"
 
 rows=${ROWS:-1000000}
-rounds=${ROUNDS:-25}
+rounds=${ROUNDS:-24}
 
 # The name in SYSTEMS, the title, the page, and the name of its example.  A snippet has no function of its own.
 libraries="\

@@ -4,8 +4,9 @@ The program gets a URL for each side on each network. It then reads lines with t
 and message ids, delivers those messages one after another, and answers "done". Its work inserts the
 id into the table shipment.
 
-In a round, each side gets a slice of new messages, and then the same ones again. The sides take
-turns at going first. They share one process, so that its compiler and heap treat them alike.
+In a round, each side gets a slice of new messages, and then the same ones again. The rounds go
+through every order of the sides. All sides share one process, so that its compiler and heap treat
+them alike.
 """
 import os
 import subprocess
@@ -13,6 +14,7 @@ import sys
 import time
 from collections import Counter, defaultdict
 from contextlib import closing
+from itertools import permutations
 from uuid import uuid4
 
 import psycopg
@@ -20,6 +22,7 @@ from network import Network
 
 EDITIONS = ["extension", "portable"]
 SIDES = [*EDITIONS, "tuned"]
+ORDERS = list(permutations(SIDES))
 KINDS = ["new", "duplicate"]
 DELAY = 0.001
 # A slice lasts some tens of milliseconds.
@@ -57,8 +60,7 @@ class Consumer:
 def play_round(consumer: Consumer, network: str, number: int) -> dict[tuple[str, str], float]:
     """Returns the seconds for each side and kind."""
     ids = [str(uuid4()) for _ in range(SLICE[network])]
-    first = number % len(SIDES)
-    sides = SIDES[first:] + SIDES[:first]
+    sides = ORDERS[number % len(ORDERS)]
     return {(side, kind): consumer.deliver(network, side, ids) for kind in KINDS for side in sides}
 
 
