@@ -2,7 +2,8 @@
 # The code that the pages in docs/sql/ print, compared with the same library on the tuned table.
 # SYSTEMS chooses the libraries, ROUNDS the length, and ROWS the records in each inbox.
 # pages/measure.py describes the rounds.  Each library has its default settings, apart from
-# those that its page gives.
+# those that its page advises, which the table gets too: psycopg prepares nothing, and Npgsql does
+# not reset its connections.
 #
 # No maintenance runs, and there are no full-page images, which would fall on the library that
 # is measured first.  transaction.sh includes both.
