@@ -24,6 +24,17 @@ public class InterceptedCommitTests(PortableEdition edition) : RunnerBase(editio
         Assert.Equal(["committing", "query", "COMMIT", "committed"], Steps.Value.SkipWhile(step => step != "committing"));
     }
 
+    // A pooler may send a lone SELECT to a replica.
+    [Fact]
+    public async Task After_the_commit_of_a_subclass_one_batch_asks_inside_a_transaction()
+    {
+        Steps.Value = [];
+        await using var pool = new NpgsqlDataSourceBuilder(Server.Name).UseLoggerFactory(new StepLog()).Build();
+        var options = new DbContextOptionsBuilder().UseNpgsql(pool).ReplaceService<IRelationalTransactionFactory, AnnouncingFactory>();
+        Assert.Equal(Outcome.Claimed, await ProcessAsync(options, []));
+        Assert.Equal(["COMMIT", "BEGIN and query", "committed", "announced"], Steps.Value.SkipWhile(step => step != "COMMIT"));
+    }
+
     [Theory]
     [InlineData(false, "1", "committing committed")]
     [InlineData(false, "1", "committing committed", "COMMIT")]
@@ -96,8 +107,10 @@ public class InterceptedCommitTests(PortableEdition edition) : RunnerBase(editio
     {
         public void Log<TState>(LogLevel logLevel, EventId eventId, TState state, Exception? exception, Func<TState, Exception?, string> formatter)
         {
-            if (eventId.Id is NpgsqlEventId.ExecutingCommand or NpgsqlEventId.CommittedTransaction)
-                Steps.Value?.Add(eventId.Id == NpgsqlEventId.ExecutingCommand ? "query" : "COMMIT");
+            if (eventId.Id == NpgsqlEventId.CommittedTransaction)
+                Steps.Value?.Add("COMMIT");
+            else if (eventId.Id == NpgsqlEventId.ExecutingCommand)
+                Steps.Value?.Add(formatter(state, exception).Contains("BEGIN", StringComparison.Ordinal) ? "BEGIN and query" : "query");
         }
 
         public bool IsEnabled(LogLevel logLevel) => logLevel >= LogLevel.Debug;

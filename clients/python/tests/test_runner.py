@@ -130,8 +130,8 @@ def test_a_failing_hook_changes_nothing(rig, world):
 def test_the_round_trips_of_a_healthy_message(rig, world, monkeypatch):
     """The claim, the work, idem_finish() and COMMIT.
 
-    An ORM sends BEGIN by itself, and under SQLAlchemy the server confirms the commit in a
-    transaction.
+    An ORM sends BEGIN by itself, and under SQLAlchemy the server confirms the commit. That takes a
+    transaction, which only psycopg 3 can send at once.
     """
     monkeypatch.setattr("idem_inbox.runtime.interface.Activities.spawn", lambda *_: None)
     relay = Relay("127.0.0.1", int(require_pooler()))
@@ -143,7 +143,9 @@ def test_the_round_trips_of_a_healthy_message(rig, world, monkeypatch):
             before = relay.count_round_trips()
             rig.handle(Message(number, "x"))
             counts.append(relay.count_round_trips() - before)
-    expected = 8 if isinstance(rig, Sessions) else 5 if isinstance(rig, Atomic) else 4
+    expected = 6 if isinstance(rig, Sessions) else 5 if isinstance(rig, Atomic) else 4
+    if isinstance(rig, Sessions) and rig.database.kw["bind"].driver != "psycopg":
+        expected += 2
     assert counts[10:] == [expected] * 10  # once the pool has connected
 
 

@@ -1,10 +1,11 @@
 """What the runner uses of psycopg 3 beyond its public interface.
 
-That is a transaction block that sends BEGIN with its first statement, to save a round trip.
+That is a transaction block that sends BEGIN with its first statement, to save round trips.
 psycopg's own pipeline waits for BEGIN's answer, so this uses libpq's. If a release lacks one of
 the members that this needs, the driver uses an ordinary block, which is only slower.
 """
-from collections.abc import Awaitable, Generator, Sequence
+from collections.abc import Awaitable, Generator, Iterator, Sequence
+from contextlib import contextmanager
 from functools import lru_cache
 from typing import Any
 
@@ -59,6 +60,18 @@ class PipelinedTransaction:
         """Returns the statement's rows, or None if a transaction is open already."""
         return self._run(runtime, self._begin())
 
+    def run_alone(self) -> Rows | None:
+        """Like begin(), but sends COMMIT too."""
+        with self._connection.lock, self._closed_if_interrupted():
+            rows: Rows | None = self._connection.wait(self._begin(commits=True))
+            return rows
+
+    async def run_alone_async(self) -> Rows | None:
+        async with self._connection.lock:
+            with self._closed_if_interrupted():
+                rows: Rows | None = await self._connection.wait(self._begin(commits=True))
+                return rows
+
     def commit(self, runtime: Runtime) -> Awaitable[None]:
         return self._run(runtime, self._commit())
 
@@ -78,11 +91,21 @@ class PipelinedTransaction:
         finally:
             connection.lock.release()
 
-    def _begin(self) -> Generator[Any, Any, Rows | None]:
+    @contextmanager
+    def _closed_if_interrupted(self) -> Iterator[None]:
+        """Or its next borrower could find the connection in pipeline mode."""
+        try:
+            yield
+        except BaseException:
+            self._connection.pgconn.finish()
+            raise
+
+    def _begin(self, commits: bool = False) -> Generator[Any, Any, Rows | None]:
         pgconn = self._connection.pgconn
         if pgconn.transaction_status != IDLE:
             return None
-        self._connection._num_transactions = 1  # so psycopg refuses a handler's commit()
+        if not commits:
+            self._connection._num_transactions = 1  # so psycopg refuses a handler's commit()
         try:
             pgconn.enter_pipeline_mode()
             pgconn.send_query_params(self._connection._get_tx_start_command(), None)
@@ -90,8 +113,10 @@ class PipelinedTransaction:
                 pgconn.send_query_prepared(self._name, self._values, self._formats)
             else:
                 pgconn.send_query_params(self._query, self._values, self._types, self._formats)
+            if commits:
+                pgconn.send_query_params(b"COMMIT", None)
             pgconn.pipeline_sync()
-            begun, _, row, _, _sync = yield from self._results(5)
+            begun, _, row, *_ = yield from self._results(7 if commits else 5)
             pgconn.exit_pipeline_mode()
         except Exception:
             pgconn.finish()
