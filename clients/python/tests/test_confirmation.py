@@ -7,7 +7,7 @@ from sqlalchemy import event, text
 
 import idem_inbox.sqlalchemy
 from drivers import HAS_ASYNCPG, SQLALCHEMY_2
-from idem_inbox import Message
+from idem_inbox import InvalidMessage, Message
 from servers import EXTENSION, SCHEMA
 
 WRITE = "INSERT INTO effect VALUES ('a')"
@@ -42,7 +42,7 @@ def test_it_ends_its_transaction_and_leaves_the_connections_options(make_engine,
             "SELECT pg_backend_pid(), current_setting('transaction_isolation')")).one())
 
     seen, inbox = [], inbox_on(make_engine(isolation_level="REPEATABLE READ"), world)
-    for key in "ab":
+    for key in range(10):  # psycopg uses a pipeline once it has prepared the question
         assert inbox.process(Message(key), handler).outcome == "claimed"
     [(pid, isolation)] = set(seen)
     last = world.value(f"SELECT query FROM pg_stat_activity WHERE pid = {pid} AND state = 'idle'")
@@ -53,6 +53,22 @@ def test_an_engine_with_execution_options_works(make_engine, world):
     engine = make_engine().execution_options(isolation_level="REPEATABLE READ")
     result = inbox_on(engine, world).process(Message("a"), lambda tx, _: tx.execute(text(WRITE)))
     assert (result.outcome, world.effects()) == ("claimed", ["a"])
+
+
+def test_a_warm_connection_notices_a_rollback(make_engine, world):
+    @event.listens_for(engine := make_engine(), "commit")
+    def ignore_error(connection):
+        if connection.info.pop("is_spoiled", False):
+            with contextlib.suppress(Exception):
+                connection.connection.cursor().execute("SELECT 1 / 0")
+
+    def handler(session, message):
+        session.connection().info["is_spoiled"] = message.id == 10
+
+    inbox = inbox_on(engine, world)
+    verdicts = [inbox.process(Message(key, ""), handler).verdict for key in range(12)]
+    assert verdicts == ["ack"] * 10 + ["dead", "ack"]
+    expect_parked(world)
 
 
 def test_a_second_connection_is_confirmed_before_the_claim_commits(make_engine, world):
@@ -85,6 +101,25 @@ def test_no_handler_of_an_unconfirmed_batch_runs_again(make_engine, world):
     inbox.process(Message("known", ""), lambda *_: None)
     results = inbox.process_batch([Message(key, "") for key in ("a", "known", "b")], handler)
     assert ([each.verdict for each in results], runs) == (["dead", "ack", "dead"], ["a", "b"])
+
+
+def test_an_abandoned_attempt_does_not_prove_that_a_failure_was_stored(make_engine, world):
+    @event.listens_for(engine := make_engine(), "commit")
+    def roll_back_once(connection):
+        if failures and failures.pop():
+            connection.connection.cursor().execute("ROLLBACK")
+
+    def handler(_session, _message):
+        failures.append(True)
+        raise InvalidMessage("planned")
+
+    failures = []
+    world.execute("SELECT idem_begin('a', $consumer)")
+    world.execute("SELECT idem_abandon('a', $consumer, 1)")
+    with idem_inbox.sqlalchemy.Runner(sqlalchemy.orm.sessionmaker(engine), world.consumer, handler,
+                                      polling=False) as runner:
+        runner.handle(Message("a", ""))
+    assert (failures, list(world.letters())) == ([], ["a"])
 
 
 @pytest.mark.skipif(not HAS_ASYNCPG, reason="needs asyncpg")

@@ -77,8 +77,8 @@ public sealed class ClaimOutbox
 
     /// <summary>
     /// Publishes the committed messages in order, and deletes those that went out. Call it after the commit,
-    /// also of a duplicate, and before acknowledging. The publisher's error is recorded and thrown, except that an
-    /// <see cref="InvalidMessageException"/> parks its message instead.
+    /// also of a duplicate, and before acknowledging. The publisher's error is recorded, and thrown unless it
+    /// parks the message, as an <see cref="InvalidMessageException"/> or the end of the schedule does.
     /// </summary>
     public Task PublishAsync(UnsentMessagePublisher publish, CancellationToken cancellation = default) =>
         new ClaimPublisher(new HeldConnection(connection), claim, publish).RunAsync(cancellation);
@@ -95,10 +95,12 @@ public sealed class ClaimOutbox
     public Task MarkSentAsync(IEnumerable<Guid> ids) =>
         UnsentMessage.DeleteAsync(new HeldConnection(connection), claim.Schema, [.. ids]);
 
-    /// <summary>Records why a message was not published. An <see cref="InvalidMessageException"/> parks it.</summary>
+    /// <summary>
+    /// Records why a message was not published. An <see cref="InvalidMessageException"/> or the end of the schedule parks it.
+    /// </summary>
     /// <returns>True if it was parked: acknowledge the incoming message. Otherwise have that redelivered.</returns>
     public Task<bool> MarkFailedAsync(Guid id, Exception error) =>
-        ClaimPublisher.TryMarkFailedAsync(new HeldConnection(connection), claim.Schema, id, error);
+        ClaimPublisher.TryMarkFailedAsync(new HeldConnection(connection), claim, id, error);
 
     internal Task<List<UnsentMessage>> ReadReadyAsync(bool withEffects, CancellationToken cancellation) =>
         UnsentMessage.ReadAsync(connection, withEffects

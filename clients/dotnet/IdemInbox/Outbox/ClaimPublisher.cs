@@ -8,12 +8,16 @@ internal sealed class ClaimPublisher(
     ITransactions transactions, IClaim claim, UnsentMessagePublisher publish)
 {
     // Returns whether it parked the message.
-    public static async Task<bool> TryMarkFailedAsync(
-        ITransactions transactions, string? schema, Guid id, Exception error)
+    public static async Task<bool> TryMarkFailedAsync(ITransactions transactions, IClaim claim, Guid id, Exception error)
     {
         try
         {
-            return await UnsentMessage.FailAsync(transactions, schema, id, error);
+            return await transactions.UseAsync(async (connection, token) =>
+            {
+                await using var batch = UnsentMessage.AddFailure(connection.CreateBatch(), Sql.Prefix(claim.Schema),
+                    Sql.Id(claim.MessageId), claim.Consumer, id, error.Describe(), retry: !SendFailure.Parks(error));
+                return await batch.ExecuteScalarAsync(token) is true;
+            }, CancellationToken.None);
         }
         catch (Exception failure) when (failure is NpgsqlException or InvalidOperationException)
         {
@@ -48,7 +52,7 @@ internal sealed class ClaimPublisher(
         }
         catch (Exception error) when (!cancellation.IsCancellationRequested)
         {
-            if (await TryMarkFailedAsync(transactions, claim.Schema, messages[published].Id, error))
+            if (await TryMarkFailedAsync(transactions, claim, messages[published].Id, error))
                 return error;
             throw;
         }

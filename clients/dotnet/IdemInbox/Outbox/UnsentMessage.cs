@@ -60,14 +60,16 @@ public sealed record UnsentMessage(Guid Id, string Destination, byte[] Body, str
         : transactions.UseAsync((connection, token) => connection.ScalarAsync(
             $"SELECT {Sql.Prefix(schema)}idem_sent($1)", [Sql.Value(ids)], token), CancellationToken.None);
 
-    // Returns whether it parked the message.
-    internal static async Task<bool> FailAsync(ITransactions transactions, string? schema, Guid id, Exception error)
+    // Adds a statement that yields whether it has parked the message. The function does not say whether the schedule
+    // has, but such a message leaves its claim's list. The renewal only locks it meanwhile.
+    internal static NpgsqlBatch AddFailure(
+        NpgsqlBatch batch, string prefix, NpgsqlParameter claimId, string consumer, Guid id, string reason, bool retry)
     {
-        var park = SendFailure.Parks(error);
-        await transactions.UseAsync((connection, token) => connection.ScalarAsync(
-            $"SELECT {Sql.Prefix(schema)}idem_unsent_fail($1, $2, $3)",
-            [Sql.Value(id), Sql.Text(error.Describe()), Sql.Value(!park)], token), CancellationToken.None);
-        return park;
+        var isListed = $"EXISTS (SELECT FROM {ReadyWithEffects(prefix, "$1")} u WHERE u.id = $3)";
+        return batch.Add($"""
+            SELECT CASE WHEN NOT {prefix}idem_unsent_fail($3, $4, $5) THEN false WHEN was_listed THEN NOT {isListed} ELSE NOT $5 END
+            FROM (SELECT {isListed} AS was_listed FROM {prefix}idem_unsent_renew($2, ARRAY[$3], ARRAY[{Hold.NoTry}]) OFFSET 0) locked
+            """, claimId, Sql.Text(consumer), Sql.Value(id), Sql.Text(reason), Sql.Value(retry));
     }
 }
 

@@ -31,9 +31,9 @@ async function publishRows<Tx>(
       } catch (thrown) {
         const error = asError(thrown);
         blocked.add(row.key);
-        await db.rows(db.sql.unsentFail, row.id, reasonOf(error), !isInvalid(error));
+        const parked = await db.call(db.sql.unsentFail, row.key, reasonOf(error), row.id, !isInvalid(error)) === true;
         if (error instanceof UsageError) throw error;
-        failures.set(row.key, { error, parked: isInvalid(error) });
+        failures.set(row.key, { error, parked });
       }
     }
   } finally {

@@ -81,7 +81,7 @@ export class HandlerBatch<Tx> {
       const { rows: [reported] } = await db.query<Reported>(tx, db.sql.unsentReport, db.consumer, failed);
       if (reported?.fate !== 'stale') return reported?.fate === 'parked';
       // It has failed or was taken before, and so is on the schedule already.
-      return await db.value(tx, db.sql.unsentFail, row.id, failure.reason, failure.retry) === true && !failure.retry;
+      return await db.value(tx, db.sql.unsentFail, row.key, db.consumer, failure.reason, row.id, failure.retry) === true;
     });
   }
 

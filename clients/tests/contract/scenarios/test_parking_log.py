@@ -1,6 +1,7 @@
 """The parking of an outgoing message is logged as an error, and only if it has happened."""
 from harness import Gate, Mailer, Raise, expect, scenario
 from harness.callbacks import Callback
+from harness.reach import PLAIN_RUNNERS
 from harness.unpolled import AMPLE, create
 from harness.world import World
 
@@ -20,6 +21,33 @@ def test_the_end_of_the_schedule_is_logged_as_an_error(world: World) -> None:
         runner.run_due(AMPLE).wait()
         expect(world.unsent("parked"), {"a": parked})
         expect([level for level, _ in runner.logged("parked")], levels)
+
+
+@scenario(any_runtime=True, since="3.0")
+def test_a_redelivery_that_ends_the_schedule_logs_an_error(world: World) -> None:
+    """The schedule is short, because a slot leaves an old message to the dispatcher."""
+    world.sql("SELECT idem_set_schedule('orders', '1 s', '1 s', '5 s')")
+    runner = create(world, send_mail, mailer=Mailer(Raise("later")))
+    for time, parked, levels in (("0", None, []), ("5 s", True, ["error"])):
+        world.age(time)
+        runner.handle("a").wait()
+        expect(world.unsent("parked"), {"a": parked})
+        expect([level for level, _ in runner.logged("parked")], levels)
+
+
+@scenario(only=PLAIN_RUNNERS, since="3.0")
+def test_an_own_loop_acknowledges_and_logs_an_error_at_the_end_of_the_schedule(
+        world: World) -> None:
+    def refuse(_outgoing: Callback) -> None:
+        raise Raise()
+
+    loop = world.create(lambda attempt: attempt.send(b"event"), publish=refuse)
+    for time, verdict, parked in (("0", "retry", None), ("1 hour", "retry", None),
+                                  ("6 hours", "ack", True)):
+        world.age(time)
+        expect(loop.call("process", id="a", body="", headers={}, redelivered=False).wait(), verdict)
+        expect(world.unsent("parked"), {"event": parked})
+        expect([level for level, _ in loop.log].count("error"), 1 if parked else 0)
 
 
 @scenario(any_edition=True, any_runtime=True, since="3.0")

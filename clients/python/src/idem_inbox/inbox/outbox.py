@@ -140,9 +140,10 @@ class Outbox:
                 raise_if_no_verdict(error)
                 held.add(key)
                 failure = failure_of(error)
-                await self._database.statement(self._consumer.sql.unsent_fail, outgoing.id,
-                                               failure.reason, failure.retry)
-                failures[key] = Result("retry" if failure.retry else "ack", error=error)
+                [[is_parked]] = await self._database.statement(
+                    self._consumer.sql.unsent_fail, key, self._consumer.name, outgoing.id,
+                    failure.reason, failure.retry)
+                failures[key] = Result("ack" if is_parked else "retry", error=error)
             await confirmed.delete(only_if_due=True)
         await confirmed.delete()
         return not held
