@@ -8,7 +8,7 @@ import { awaitStandbyAtCommit } from '../database/standby.js';
 import { interval } from '../database/statements.js';
 import type { Transactions } from '../database/transactions.js';
 import { reasonOf } from '../messages/error_text.js';
-import { TransactionEnded, classify, delayInLoop, delayOf, isFatal, sqlstate } from '../messages/errors.js';
+import { CommitNotConfirmed, TransactionEnded, classify, delayInLoop, delayOf, isFatal, sqlstate } from '../messages/errors.js';
 import { decodeIncoming, notesOf, withNotes } from '../messages/headers.js';
 import { checkPayload, isTooLargeToRetry } from '../messages/sizes.js';
 import { contentOf, isValidName, keyOf, textOfId, withFingerprint } from '../messages/values.js';
@@ -47,6 +47,14 @@ export function isRefusal(error: unknown): boolean {
   return classify(error) === 'invalid' || (sqlstate(error) === UNFINISHED_ATTEMPT && !isFatal(error));
 }
 
+/** That gets past a hook's rollback. More would never end if the server confirms nothing. */
+function repeatedOnce<T>(store: () => Promise<T>): Promise<T> {
+  return store().catch((error: unknown) => {
+    if (error instanceof CommitNotConfirmed) return store();
+    throw error;
+  });
+}
+
 export class LetterStore<Tx> {
   constructor(
     private readonly db: Database<Tx>, private readonly transactions: Transactions<Tx>,
@@ -68,16 +76,16 @@ export class LetterStore<Tx> {
       return 'refused';
     }
     try {
-      const isStored = await this.commitDurably(async (tx, fingerprint) => {
+      const isStored = await repeatedOnce(() => this.commitDurably(async (tx, fingerprint) => {
         await first?.(tx);
         const isOpen = await db.value(tx, db.sqlFor(fingerprint).receive, keyOf(message), db.consumer,
           bytes, headers, contentOf(message, fingerprint), '0');
         if (isOpen) await this.joinLine(tx, task);
         return isOpen;
-      });
+      }));
       return isStored ? 'scheduled' : 'processed';
     } catch (error) {
-      if (!isRefusal(error)) throw error;
+      if (!isRefusal(error) && !(error instanceof CommitNotConfirmed)) throw error;
       return 'refused';
     }
   }
@@ -112,16 +120,14 @@ export class LetterStore<Tx> {
   /** Without an error, the message is a mismatch. Throws a refusal if nothing of it can be stored. */
   async fail(task: Task, substituteId: string, error?: Error): Promise<Fate> {
     const reason = error ? reasonOf(error) : 'mismatch';
-    if (!task.letter && isTooLargeToRetry(task.bytes)) return this.park(task, substituteId, reason, error);
-    let fate: Fate;
     try {
-      fate = await this.storeWhole(task, reason, error);
+      const fate = await repeatedOnce(() => this.storeOrPark(task, substituteId, reason, error));
+      // A handler that has committed by itself may have done only a part of its work.
+      if (fate !== 'processed' || !(error instanceof TransactionEnded)) return fate;
     } catch (storingError) {
-      if (!isRefusal(storingError)) throw storingError;
-      return this.park(task, substituteId, reason, error);
+      // No record proves the commit of a mismatch, but a substitute has a record of its own.
+      if (task.letter || !(storingError instanceof CommitNotConfirmed)) throw storingError;
     }
-    // A handler that has committed by itself may have done only a part of its work.
-    if (fate !== 'processed' || !(error instanceof TransactionEnded)) return fate;
     await storeAsSubstitute(this.db, task.message.id, reason, task.bytes, { substituteId });
     return 'parked';
   }
@@ -168,6 +174,17 @@ export class LetterStore<Tx> {
   /** Also ends the letter's lease. */
   async postpone(id: string, delayMs: number): Promise<void> {
     await this.db.call(this.db.sql.postpone, id, interval(delayMs));
+  }
+
+  private async storeOrPark(task: Task, substituteId: string, reason: string, error?: Error): Promise<Fate> {
+    if (task.letter || !isTooLargeToRetry(task.bytes)) {
+      try {
+        return await this.storeWhole(task, reason, error);
+      } catch (storingError) {
+        if (!isRefusal(storingError)) throw storingError;
+      }
+    }
+    return this.park(task, substituteId, reason, error);
   }
 
   private async storeWhole(task: Task, reason: string, error?: Error): Promise<Fate> {

@@ -11,12 +11,13 @@ RUNNERS = ["node", "sqlalchemy", "sqlalchemy-async", "asyncpg", "efcore"]
 CONTENT = {"body": "", "headers": {}, "redelivered": False}
 
 
-def create(world: World) -> Runner:
+def create(world: World, **options: object) -> Runner:
     def spoil_commit(attempt: Callback) -> None:
         runner.call("spoil_commit", key=attempt.key).wait()
 
     runner: Runner = world.create({"spoiled": spoil_commit, "failing": Raise()},
-                                  pool={"own_adapter": world.runner_name == "node", "hooks": True})
+                                  pool={"own_adapter": world.runner_name == "node", "hooks": True},
+                                  **options)
     return runner
 
 
@@ -53,7 +54,7 @@ def test_the_question_is_asked_inside_a_transaction(world: World) -> None:
     world.sql("SELECT pg_reload_conf()")
     runner = create(world)
     runner.start().wait()
-    for name in ("spoiled", "sound"):
+    for name in ("spoiled", *"abcdefghijklmnop"):  # a warm connection may ask in another way
         runner.handle(name).wait()
 
     is_open, were_inside = {}, set()
@@ -66,13 +67,17 @@ def test_the_question_is_asked_inside_a_transaction(world: World) -> None:
     expect(were_inside, {True})
 
 
-def handle_with_answer(world: World, answer: str) -> None:
+def always_answer(world: World, answer: str) -> None:
     """Every question about a transaction gets this answer, although all of them commit."""
-    runner = create(world)
-    runner.start().wait()
     world.sql(f"""ALTER FUNCTION pg_catalog.pg_xact_status RENAME TO true_status;
                   CREATE FUNCTION pg_catalog.pg_xact_status(xid8) RETURNS text
                   LANGUAGE plpgsql AS $$ BEGIN {answer}; END $$""")
+
+
+def handle_with_answer(world: World, answer: str) -> None:
+    runner = create(world)
+    runner.start().wait()
+    always_answer(world, answer)
     for name in ("sound", "failing", ""):
         runner.handle(name).wait()
     letters = world.letters()
@@ -90,3 +95,20 @@ def test_handle_returns_and_parks_once_if_no_commit_is_confirmed(world: World) -
 @scenario(only=RUNNERS[:-1], since="3.0")
 def test_handle_returns_and_parks_once_if_no_transaction_is_known(world: World) -> None:
     handle_with_answer(world, "RETURN true_status('4000000000')")
+
+
+@scenario(only=RUNNERS[:-1], since="3.0")
+def test_a_mismatch_or_a_redelivery_is_kept_once_if_no_commit_is_confirmed(world: World) -> None:
+    """A consumer cannot look a mismatch up, so it parks the content under a substitute id too."""
+    runner = create(world, polling=False)
+    runner.handle("known").wait()
+    always_answer(world, "RETURN 'in progress'")
+    runner.handle("known").wait()
+    runner.handle("known", b"other").wait()
+    runner.handle("known", b"redelivered", redelivered=True).wait()
+    runner.handle("new", b"stored", redelivered=True).wait()
+    expect(world.column("SELECT body_text FROM idem_dead_letters WHERE error ~ 'known.*mismatch'"),
+           ["other", "redelivered"])
+    world.sql("DROP FUNCTION pg_xact_status; ALTER FUNCTION true_status RENAME TO pg_xact_status")
+    runner.run_due(600).wait()
+    expect(world.effects(), ["known", "new"])
