@@ -344,6 +344,16 @@ public sealed class HttpWorkTests(PortableEdition edition) : EditionTests(editio
         Assert.Contains("was not published", Assert.Single(warnings));
     }
 
+    [Fact]
+    public async Task A_publisher_that_returns_a_value_has_its_message_parked()
+    {
+        await StartAsync((HttpContext http, Baskets _) => http.GetInboxOutbox().SendAsync("topic", "body"u8.ToArray()),
+            options => options.Publisher = _ => (_, _) => Task.FromResult(503));
+        Assert.Equal(200, await PostAsync());
+        Assert.Contains("return nothing", $"{await Server.AskAsync(
+            $"SELECT error FROM {Edition.Quoted}.idem_attention WHERE consumer = '{Name}' AND state = 'parked'")}");
+    }
+
     public ValueTask DisposeAsync() => app.DisposeAsync();
 
     void IDisposable.Dispose()

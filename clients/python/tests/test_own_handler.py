@@ -48,6 +48,11 @@ def test_handlers_are_compared_by_their_code(world, handler_of):
         rival.handle(Message("a"))
 
 
+def test_an_invalid_pattern_of_topics_is_refused():
+    with pytest.raises(ValueError, match="the pattern '.*' is invalid"):
+        Runner(APP, "c", Payments()).add_source_topics(["^orders-("])
+
+
 def test_as_a_uuid_an_id_has_no_letter_case(world):
     seen, text = [], "5D0F2B8F-6C11-4CC2-9D5E-0192F0C17B1E"
     with Runner(APP, world.consumer, lambda _, message: seen.append(message.id),

@@ -256,7 +256,8 @@ async function perform(request, tx, message) {
     case 'slots': return runner.slots;
     case 'report': return report(request);
     case 'start_rival':
-      return new Runner(library.adapter, runner.consumer, request.same_code ? newHandler() : () => {}, settings).start();
+      return new Runner(library.adapter, request.consumer ?? runner.consumer,
+        request.same_code ? newHandler() : () => {}, settings).start();
     case 'start_relay': return new Relay(library.adapter, request.sender, settings).start();
     case 'transaction': return library.transact((own) => obey('transaction', own, null, { call }));
     case 'sql': return void await execute(tx, request);

@@ -17,6 +17,10 @@ def test_a_second_handler_is_refused_until_the_first_runner_has_stopped(world: W
     world.operate("SELECT idem_replay('orders')")
     eventually(lambda: (runner.tried(), world.letters("failures")),
                (["refund", "refund"], {"refund": 2}))
+
+    # The error names these two remedies.
+    world.sql("SELECT idem_register('payments', owner => 'app')")
+    runner.call("start_rival", consumer="payments").wait()
     runner.stop().wait()
     runner.call("start_rival").wait()
 

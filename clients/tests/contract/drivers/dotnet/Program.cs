@@ -114,7 +114,8 @@ async Task<JsonNode?> PerformAsync(JsonNode request, Scope? scope)
             var time = Seconds(request["seconds"])!.Value;
             return await (relay?.RunDueAsync(time) ?? runner.RunDueAsync(time));
         case "start_rival":
-            await CreateOnDataSource((bool?)request["same_code"] == true ? NewHandler() : (_, _) => Task.CompletedTask).StartAsync();
+            var handler = (bool?)request["same_code"] == true ? NewHandler() : (_, _) => Task.CompletedTask;
+            await CreateOnDataSource(handler, (string?)request["consumer"]).StartAsync();
             return null;
         case "act":
             Task Act() => (bool?)request["fails"] == true ? throw new FormatException("planned failure")
@@ -192,8 +193,8 @@ string Consumer() => (string)created["consumer"]!;
 
 string? Schema() => (string?)created["options"]!["schema"];
 
-InboxRunner CreateOnDataSource(InboxHandler handler) =>
-    new(source, Consumer(), handler, new SuiteLog(), Configure(new()));
+InboxRunner CreateOnDataSource(InboxHandler handler, string? consumer = null) =>
+    new(source, consumer ?? Consumer(), handler, new SuiteLog(), Configure(new()));
 
 InboxConsumer OwnLoop(bool publishes)
 {

@@ -95,7 +95,8 @@ class Driver:
                 return await self.runner.run_due(request["seconds"])
             case "start_rival":
                 handler = partial(self.handler) if request.get("same_code") else nothing
-                await self.module.AsyncRunner(self.database, self.runner.consumer, handler).start()
+                name = request.get("consumer", self.runner.consumer)
+                await self.module.AsyncRunner(self.database, name, handler).start()
             case "start_relay":
                 await self.module.AsyncRelay(self.database, request["sender"],
                                              effects=self.effects).start()

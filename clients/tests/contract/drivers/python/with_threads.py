@@ -104,7 +104,8 @@ class Driver:
                 return self.runner.run_due(request["seconds"])
             case "start_rival":
                 handler = self.new_handler() if request.get("same_code") else lambda *_: None
-                self.module.Runner(self.database, self.runner.consumer, handler).start()
+                name = request.get("consumer", self.consumer)
+                self.module.Runner(self.database, name, handler).start()
             case "start_relay":
                 relay = self.module.Relay(self.database, request["sender"], effects=self.effects)
                 relay.start()
