@@ -24,7 +24,7 @@ from .handler import Handler
 from .letter_store import LetterStore
 from .retention import may_have_forgotten
 from .retry_loop import RetryLoop
-from .rivals import Occupancy
+from .shared_consumers import Occupancy
 from .single_try import SingleTry, TryResult
 from .slots import Slots
 from .substitutes import Substitutes
