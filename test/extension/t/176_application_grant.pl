@@ -63,18 +63,21 @@ sub set_up
 }
 
 # The answers to the calls that have a fast path in the portable edition, and to one that has none.
+# The last completes a superuser's claim.
 sub answers
 {
 	my ($role, $consumer) = @_;
 	my @calls = (q{idem_claim('new', :c)}, q{idem_claim('old', :c)}, q{idem_claim_position('s', 2, :c, after => -1)}, q{idem_seen('old', :c)});
 	my (undef, @answers) = IdemPortable::answers($node, $database,
 		"\\set c '''@{[ $consumer // 'inventory' ]}'''\n\\t on\nSET SESSION AUTHORIZATION $role;",
-		map { "BEGIN; SELECT $_; ROLLBACK;" } @calls);
+		(map { "BEGIN; SELECT $_; ROLLBACK;" } @calls),
+		"RESET SESSION AUTHORIZATION; BEGIN; SELECT idem_claim('new', :c) \\gset\n"
+		  . "SET SESSION AUTHORIZATION $role; SELECT idem_complete('new', :c);");
 
 	return join ', ', @answers;
 }
-my $allowed = 'claimed, duplicate, claimed, t';
-my $refused = join ', ', ('ERROR:  42501') x 4;
+my $allowed = 'claimed, duplicate, claimed, t, t';
+my $refused = join ', ', ('ERROR:  42501') x 5;
 
 sub privileges_of
 {
@@ -123,6 +126,25 @@ sub test_accidents
 	is(answers('app'), $allowed, "$edition: which do not hide the grant either");
 	as($installer, "REVOKE $on_setup FROM app");
 	is(answers('app'), $refused, "$edition: it needs both of its privileges");
+	return;
+}
+
+# A function that runs under two search paths in turn is planned again each time, which costs more than the claim.
+sub test_planning
+{
+	set_up('planning');
+	as($installer, $grant);
+	foreach my $role (qw(shop app))
+	{
+		my @messages = map { "BEGIN; EXECUTE claim('$role$_'); EXECUTE complete('$role$_'); COMMIT;" } 1 .. 8;
+		my $last = pop @messages;
+
+		unlike(error_of($role, qq{
+				PREPARE claim(text) AS SELECT idem_claim(\$1, 'inventory');
+				PREPARE complete(text) AS SELECT idem_complete(\$1, 'inventory');
+				@messages SET debug_print_plan = on; SET client_min_messages = log; $last}),
+			qr/LOG:  plan:/, "$edition: after a few messages of $role, nothing is planned");
+	}
 	return;
 }
 
@@ -195,7 +217,7 @@ sub test_rotation_and_renaming
 		'shop monday logins', "$edition: idem_setup() registers for the group, and takes no consumer");
 	as('root', 'DROP ROLE monday');
 	is(answers('tuesday'), $allowed, "$edition: the next login has the right");
-	is(answers('tuesday', 'mail'), 'claimed, claimed, claimed, f', "$edition: also for a consumer whose owner is gone");
+	is(answers('tuesday', 'mail'), 'claimed, claimed, claimed, f, t', "$edition: also for a consumer whose owner is gone");
 
 	as('root', 'ALTER ROLE logins RENAME TO renamed; ALTER ROLE shop RENAME TO store');
 	is(answers('tuesday'), $allowed, "$edition: the right survives renaming");
@@ -288,6 +310,7 @@ foreach my $pair ([ 'extension', 'root' ], [ 'portable', 'master' ])
 	($edition, $installer) = @$pair;
 	$node = $main;
 	test_accidents();
+	test_planning();
 	test_revoking();
 	test_open_session();
 	test_rotation_and_renaming();
