@@ -207,7 +207,7 @@ public abstract class VerdictTests(Edition edition) : VerdictsBase(edition)
         await host.StartAsync();
         Assert.Equal(Verdict.Dead, (await host.Services.GetRequiredKeyedService<InboxConsumer>(Name).HandleAsync(Message("a"))).Verdict);
         broken = false;
-        await Ask("SELECT idem_replay($consumer)");
+        await Ask("SELECT idem_set_schedule($consumer, '10 ms', '10 ms'), idem_replay($consumer)");
         Assert.Equal(@"CORP\nancy", await published.Task.WaitAsync(TimeSpan.FromMinutes(3)));
         await host.StopAsync();
         Assert.Equal("1", await Orders());
