@@ -45,9 +45,7 @@ static class CSharpGuide
 
     static Assembly Compile()
     {
-        // The page says to delete one of the two declarations.
-        var context = string.Join('\n', Example("context").Split('\n').Where(line => !line.Contains("class LostClaimException", StringComparison.Ordinal)));
-        string[] sources = [ImplicitUsings, Example("once"), context];
+        string[] sources = [ImplicitUsings, Example("once"), Example("context")];
         var libraries = ((string)AppContext.GetData("TRUSTED_PLATFORM_ASSEMBLIES")!).Split(Path.PathSeparator)
             .Where(path => Path.GetFileName(path).Split('.')[0] is "System" or "Microsoft" or "Npgsql");
         using var image = new MemoryStream();
