@@ -100,7 +100,7 @@ def node(shop):
                        "void maintainInbox(pool);"}
     save(shop.directory, sources | {
         "package.json": '{"type": "module"}',
-        migration: block("migration").replace(FORM_PLACEHOLDER, shop.sql)})
+        migration: migration.read_text().replace("-- Up Migration", f"-- Up Migration\n{shop.sql}")})
     shop.run(shop.owner, [tools / "tsc", "--strict", "--skipLibCheck", "--types", "node",
                           "--target", "es2022", "--module", "node16", "--outDir", "out", *sources])
     return Application(
@@ -143,7 +143,9 @@ def go(shop):
     block = blocks_of("go")
     up, down = block("migration").replace(FORM_PLACEHOLDER, shop.sql).split("-- +goose Down")
     save(shop.directory, {
-        "up.sql": up, "down.sql": down, "once.go": block("once"), "main.go": block("call"),
+        "up.sql": up, "down.sql": down, "once.go": block("once"),
+        "main.go": (HERE / "pages/call.go.in").read_text().replace(
+            "// The call goes here.", block("call")),
         "maintenance.go": block("maintenance"), "once_test.go": block("test"),
         "maintain/main.go": (HERE / "pages/maintain.go.in").read_text(),
         "maintain/maintenance.go": block("maintenance")})
