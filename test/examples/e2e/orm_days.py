@@ -206,7 +206,7 @@ DAYS = [
         caught(midway(other, fail)), needs="begin"),
     Day("a SQL error is swallowed after the completion",
         begin(healthy, mistake(swallow(sql_error))), needs="begin",
-        silent="lost", sentence="After a swallowed SQL error, COMMIT rolls back",
+        silent="lost", sentence="a SQL error after the completion, COMMIT rolls back",
         noticed_by=("kysely", "spring")),
     Day("a write precedes the claim", steps(*[begin(debit, once(credit))] * 2), needs="begin",
         silent="doubled", sentence="before the claim"),

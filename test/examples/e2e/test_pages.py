@@ -17,10 +17,9 @@ from waiting import TIMEOUT, wait_until
 
 PAGES = ["python", "node", "csharp", "go", "java", "rust", "ruby"]
 HEADINGS = ["Processing a message", "Rules", "The migration", "Removing old records", "A test",
-            "Poolers and timeouts"]
+            "Connections"]
 TRANSACTION_RULES = ["after the outermost commit", "after P0002", "Read the outcome", "Query only"]
-WORK_RULES = ["Let errors propagate", "byte for byte", "its own consumer",
-              "Neither write nor send after the commit", "A rollback cannot undo"]
+WORK_RULES = ["Let errors propagate", "Neither write nor send after the commit"]
 
 # Only Debian sid has pgx v5, sqlx and Rails 7, and its root has nothing from npm or NuGet.
 APPLICATIONS = ["go", "rust", "ruby"] if IN_SID else [
@@ -35,6 +34,21 @@ def test_a_page_has_the_common_headings_and_rules_in_order(page):
     rules = text.partition("\n## Rules\n")[2]
     positions = list(map(rules.index, TRANSACTION_RULES * (page in PAGES) + WORK_RULES))
     assert positions == sorted(positions)
+    assert "(message-ids.md#uuids)" in text
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_a_newcomer_reads_at_most_2500_words_for_any_library(page):
+    """That is the README, production.md, and the page's introduction, one section and rules."""
+    text = (TOP / f"docs/sql/{page}.md").read_text().partition("\n## The migration")[0]
+    code, rules = text.split("\n## Rules\n")
+    introduction, *sections = code.split("\n### ")
+    if page == "csharp":  # EF Core needs Dapper's file too.
+        sections[1] += example("docs/sql/csharp.md", "once")
+    elif page not in ("python", "node"):  # Its sections build on each other.
+        sections = [" ".join(sections)]
+    common = [(TOP / "README.md").read_text(), (TOP / PRODUCTION).read_text(), introduction, rules]
+    assert max(len(" ".join([*common, section]).split()) for section in sections) <= 2500
 
 
 def test_the_starters_grants_are_those_in_its_header():
