@@ -16,9 +16,12 @@ def once(message_id: str, consumer: str, work: Callable[[], object],
         raise RuntimeError("autocommit is off, so atomic() would not commit")
     try:
         with transaction.atomic(using), db.cursor() as cursor:
-            cursor.execute("SELECT inbox.idem_claim(%s::text, %s) = 'claimed'", message)
-            if not cursor.fetchone()[0]:
+            cursor.execute("SELECT inbox.idem_claim(%s::text, %s)::text", message)
+            (outcome,) = cursor.fetchone()
+            if outcome == "duplicate":
                 return False
+            if outcome != "claimed":
+                raise RuntimeError(f"message {message_id} is {outcome}")
             try:
                 if isinstance(work(), (Awaitable, Generator, AsyncGenerator)):
                     raise TypeError("the work must be neither async nor a generator")
