@@ -100,7 +100,7 @@ def node(shop):
                        "void maintainInbox(pool);"}
     save(shop.directory, sources | {
         "package.json": '{"type": "module"}',
-        migration: migration.read_text().replace("-- Up Migration", f"-- Up Migration\n{shop.sql}")})
+        migration: migration.read_text().replace("Up Migration", f"Up Migration\n{shop.sql}")})
     shop.run(shop.owner, [tools / "tsc", "--strict", "--skipLibCheck", "--types", "node",
                           "--target", "es2022", "--module", "node16", "--outDir", "out", *sources])
     return Application(
