@@ -217,6 +217,14 @@ SELECT count(*) FROM "My inbox".idem_attention;
 SELECT action, changed, count(*) FROM "My inbox".idem_resolution GROUP BY 1, 2 ORDER BY 1;
 
 DROP TABLE name;
+-- a condition on the id reaches the tables, so that a lookup does not compute every entry
+CREATE FUNCTION pg_temp.plan(query text) RETURNS SETOF text LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN QUERY EXECUTE 'EXPLAIN ' || query;
+END $$;
+SELECT count(*) >= 5 AS in_each_branch
+FROM pg_temp.plan($$SELECT * FROM "My inbox".idem_attention WHERE message_id = 'wanted'$$) line WHERE line ~ 'wanted';
+
 DROP EXTENSION idem_inbox;
 DROP SCHEMA "My inbox";
 DROP ROLE regress_idem_mailer, regress_idem_mailer_2, regress_idem_other, regress_idem_monitor;
