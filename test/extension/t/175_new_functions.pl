@@ -65,13 +65,14 @@ sub grant_kinds
 }
 
 $node->safe_psql('postgres', join '', map { "CREATE ROLE old_$_; CREATE ROLE new_$_;" } @kinds);
-$node->safe_psql('postgres', 'CREATE DATABASE extension; CREATE DATABASE portable');
+$node->safe_psql('postgres', 'CREATE DATABASE extension; CREATE DATABASE portable; CREATE DATABASE updated');
+$node->safe_psql('extension', 'CREATE EXTENSION idem_inbox');
 IdemPortable::install($node, 'portable');
 
-$node->safe_psql('extension', "CREATE EXTENSION idem_inbox VERSION '$release'");
-grant_kinds('extension', 'old');
-my @released = objects('extension');
-$node->safe_psql('extension', 'ALTER EXTENSION idem_inbox UPDATE');
+$node->safe_psql('updated', "CREATE EXTENSION idem_inbox VERSION '$release'");
+grant_kinds('updated', 'old');
+my @released = objects('updated');
+$node->safe_psql('updated', 'ALTER EXTENSION idem_inbox UPDATE');
 
 foreach my $edition (qw(extension portable))
 {
@@ -86,9 +87,9 @@ foreach my $edition (qw(extension portable))
 
 foreach my $kind (@kinds)
 {
-	is(join(' ', without([ objects('extension', "new_$kind") ], objects('extension', "old_$kind"))),
+	is(join(' ', without([ objects('extension', "new_$kind") ], objects('updated', "old_$kind"))),
 		'', "the update gives an existing role of the kind $kind what a new one gets")
-	  or diag 'Give these a predecessor in _idem_missing_grants(), in schema/setup/grants.shared.sql.';
+	  or diag 'Add these to the update, and give them a predecessor in _idem_missing_grants(), in schema/setup/grants.shared.sql.';
 }
 
 my $changelog = slurp_file(IdemPortable::path('CHANGELOG.md'));
