@@ -3,7 +3,7 @@
 A consumer's program takes JSON with Kafka's settings, and then the topic, or "--relay" and the
 sender. Its handler inserts a row into the table effect. Unless the body begins with "quiet", it
 then sends what it sees to the port CONTROL as a line of JSON, with bytes as in stored headers.
-The answer is "ok", "fail", "crash", or a list of messages to send. For the benchmark, the body
+The answer is "ok", "fail", "crash", or a list of messages to send. The body
 "quiet for 10 ms" makes the handler take that long.
 
 Options come before the topic: "--accept" accepts old records, and "--status" logs each change of
