@@ -45,7 +45,8 @@ SELECT idem_settle('2one', 'c', 'letter', 'dismiss');
 SELECT * FROM quoting() WHERE view IN ('idem_dead_letters', 'idem_dismissals');
 GRANT SELECT ON idem_dead_letters, idem_dismissals TO regress_idem_watcher;
 SET ROLE regress_idem_watcher;
-SELECT * FROM quoting() WHERE view IN ('idem_dead_letters', 'idem_dismissals');
+SELECT * FROM quoting() WHERE view = 'idem_dead_letters';
+SELECT * FROM quoting() WHERE view = 'idem_dismissals';
 RESET ROLE;
 
 DROP FUNCTION quoting;

@@ -40,7 +40,7 @@ COMMENT ON VIEW @schema@.idem_dead_letters IS
 CREATE OR REPLACE VIEW @schema@.idem_dismissals AS
 SELECT c.name AS consumer, l.settled_at AS dismissed_at,
 	   -- A line goes by the cause of its first letter.
-	   CASE WHEN @lists_payloads@ THEN coalesce(min(l.cause) FILTER (WHERE NOT l.held),
+	   CASE WHEN @reads_payloads@ THEN coalesce(min(l.cause) FILTER (WHERE NOT l.held),
 												min(coalesce(l.cause, @schema@.idem_cause(l.reason)))) END AS cause,
 	   count(*) AS messages
 FROM @schema@.idem_letter l JOIN @schema@.idem_consumer c USING (consumer_id)
