@@ -348,7 +348,8 @@ public sealed class HttpWorkTests(PortableEdition edition) : EditionTests(editio
     public async Task A_publisher_that_returns_a_value_has_its_message_parked()
     {
         await StartAsync((HttpContext http, Baskets _) => http.GetInboxOutbox().SendAsync("topic", "body"u8.ToArray()),
-            options => options.Publisher = _ => (_, _) => Task.Delay(200).ContinueWith(_ => 503, TaskScheduler.Default));
+            options => options.Publisher = _ => (_, _) =>
+                Task.Delay(200, CancellationToken.None).ContinueWith(_ => 503, TaskScheduler.Default));
         Assert.Equal(200, await PostAsync());
         Assert.Contains("return nothing", $"{await Server.AskAsync(
             $"SELECT error FROM {Edition.Quoted}.idem_attention WHERE consumer = '{Name}' AND state = 'parked'")}");
