@@ -52,7 +52,7 @@ test('a takeover fences the first attempt', async () => {
 
 test('a stream refuses to skip a position', async () => {
   const claim = "SELECT idem_claim_position('topic-0', $1, 'orders', after => $2), idem_complete()";
-  assert.equal(await value(db, claim, 4, null), 'claimed');
+  assert.equal(await value(db, claim, 4, -1), 'claimed');
   assert.equal(await value(db, claim, 6, 5), 'out_of_order');
   assert.equal(await value(db, claim, 4, null), 'duplicate');
 });
