@@ -134,7 +134,7 @@ sub test_planning
 {
 	set_up('planning');
 	as($installer, $grant);
-	foreach my $role (qw(shop app))
+	foreach my $role (qw(shop app root))
 	{
 		my @messages = map { "BEGIN; EXECUTE claim('$role$_'); EXECUTE complete('$role$_'); COMMIT;" } 1 .. 8;
 		my $last = pop @messages;
@@ -144,6 +144,10 @@ sub test_planning
 				PREPARE complete(text) AS SELECT idem_complete(\$1, 'inventory');
 				@messages SET debug_print_plan = on; SET client_min_messages = log; $last}),
 			qr/LOG:  plan:/, "$edition: after a few messages of $role, nothing is planned");
+		is(as($role, qq{
+				BEGIN; SELECT idem_claim('$role', 'inventory'); SELECT idem_complete('$role', 'inventory');
+				SELECT pg_stat_get_xact_tuples_updated('idem_record'::regclass); COMMIT}),
+			"claimed\nt\n0", "$edition: and its completion by id does not update the record");
 	}
 	return;
 }
