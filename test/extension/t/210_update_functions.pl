@@ -93,5 +93,14 @@ foreach my $order ([ 'SELECT FROM idem_causes', 'SELECT FROM idem_inbox' ], [ 'S
 	$_->quit foreach $report, $updater;
 }
 
+# The update changes no relation that a session keeps, so that session has to read the version again.
+install();
+my $earlier = $node->background_psql('postgres', on_error_stop => 0);
+$earlier->query_safe(q{SELECT idem_register('c'); SELECT idem_seen('m', 'c')});
+sql($update);
+is($earlier->query(qq{CALL idem_forget_many('c', '-infinity', message_ids => NULL);\n\\echo :SQLSTATE}),
+	'22004', 'a session from before the update refuses NULL as the ids too');
+$earlier->quit;
+
 $node->stop;
 done_testing();
