@@ -7,7 +7,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../support", $FindBin::RealBin;
 use IdemLoadTest qw(drain_sql pass_days_sql);
-use IdemRelease qw(dump_of is_served switch_to_this_build without_old_parts);
+use IdemRelease qw(dump_of is_served release_before switch_to_this_build without_old_parts);
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -221,7 +221,7 @@ foreach my $case ([ 'opened', 'COMMIT', 'duplicate|duplicate' ], [ 'sealed', 'RO
 	is($node->safe_psql($database, "$claims, idem_claim('meanwhile', 'ledger')"),
 		'busy|claimed', "$database: a prepared claim holds its message")
 	  if is_served();
-	like(($node->psql($database, "SET lock_timeout = '100ms'; $update"))[2], is_served() ? qr/\A\z/ : qr/lock timeout/,
+	like(($node->psql($database, "SET lock_timeout = '100ms'; $update"))[2], release_before('1.16') ? qr/lock timeout/ : qr/\A\z/,
 		"$database: the update waits for it only if it locks the tables");
 	is( $node->safe_psql($database, qq{
 			$end PREPARED '$source'; $update;

@@ -108,7 +108,8 @@ def test_each_message_is_processed_once_or_kept_whole(name, database, open_trans
     check_fates(transport, consumer, first)
     check_fates(transport, consumer, first + send(transport, MESSAGES[1:]))
     eventually(lambda: database.rows(
-        "SELECT * FROM idem_inbox WHERE consumer = %s AND state NOT IN ('completed', 'abandoned')",
+        "SELECT * FROM idem_inbox WHERE consumer = %s"
+        " AND state NOT IN ('completed', 'stored', 'abandoned')",
         transport.consumer), [])
 
     if name not in WITHOUT_OUTAGE:

@@ -208,7 +208,7 @@ def test_the_cheat_sheet_shows_each_problem_and_who_waits(inbox, exporters, daem
     assert (result.returncode, result.stderr) == (0, "")
     sections = re.split(r"^\d\. .*\n", result.stdout, flags=re.MULTILINE)
     for number, pattern in (
-        (1, r"^mismatch\|ledger\|m-3\|.*idem_settle\('m-3', 'ledger', .*'dismiss'\)"),
+        (1, r"^mismatch\|ledger\|m-3\|.*idem_settle\('m-3', 'ledger', .*'\?'\); -- 'adopt'"),
         (1, r"^lease ran out\|mail\|half-done\|"),
         (2, r"^ledger\|poison\|5\|"),
         (3, rf"^\d+\|[^|]+\|{inbox.info.backend_pid}\|"),
