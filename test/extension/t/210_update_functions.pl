@@ -93,7 +93,7 @@ foreach my $order ([ 'SELECT FROM idem_causes', 'SELECT FROM idem_inbox' ], [ 'S
 	$_->quit foreach $report, $updater;
 }
 
-# The update changes no relation that a session keeps, so that session has to read the version again.
+# The library keeps the version for each session.
 install();
 my $earlier = $node->background_psql('postgres', on_error_stop => 0);
 $earlier->query_safe(q{SELECT idem_register('c'); SELECT idem_seen('m', 'c')});
