@@ -88,7 +88,12 @@ sub test_move
 	my ($has_succeeded, $output) = run_in_portable($runbook);
 	ok($has_succeeded, 'without that script, the objects can go after the export') or diag($output);
 
-	as('administrator', $remedy);
+	as('administrator', "$remedy; ALTER TABLE idem_letter ADD tenant text DEFAULT 'acme'");
+	like((run_in_portable($command))[1], qr/ERROR:  cannot move the inbox.*DETAIL:  .*idem_letter[.]tenant[.]\n/s,
+		'a column that the new inbox lacks stops the move too');
+	is(as('administrator', 'SELECT tenant FROM idem_letter'), 'acme', 'and keeps its values');
+
+	as('administrator', 'ALTER TABLE idem_letter DROP tenant');
 	($has_succeeded, $output) = run_in_portable($command);
 	ok($has_succeeded, 'after the hint has been followed, the inbox moves') or diag($output);
 	is(as('administrator', $own_data), $before, 'the columns have kept their values');
