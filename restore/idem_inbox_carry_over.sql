@@ -12,8 +12,8 @@
 -- This needs a role that is an operator and a consumer, and version 1.9 or later of either edition.
 -- It changes the inbox only through the public functions.
 --
--- provider_keys may be a list, a log or a spreadsheet's table, with one UUID on each line.  Everything else on
--- a line is ignored, so delete the rows of failed calls.  An effect that is not in the file stays as it is.
+-- provider_keys may be a list, a log or a spreadsheet's table, with one UUID on each line.  No other text on
+-- a line is read, so delete the rows of failed calls.  An effect that is not in the file stays as it is.
 --
 -- own_records is a table in CSV and UTF-8, which may be given together with the other files.  In a
 -- spreadsheet, format the ids as text, so that they keep their leading zeros.
@@ -197,8 +197,8 @@ BEGIN
 END $$;
 
 -- Takes the one UUID on each line.  That needs no knowledge of the provider's columns, and also finds
--- the key in a Message-ID such as <91b0c6de-3a52-07f4-c81d-5e6a2f90b7c3@example.com>.  Digits without
--- hyphens are often a checksum, so they count only if the line has no other candidate.
+-- the key in a Message-ID such as <91b0c6de-3a52-07f4-c81d-5e6a2f90b7c3@example.com>.  Any 32 digits
+-- can be the key without its hyphens, so they count too.  A checksum's record stops no effect, and expires.
 CREATE PROCEDURE pg_temp.read_keys(file text, upload oid, performer text) LANGUAGE plpgsql AS $$
 DECLARE
 	most_listed CONSTANT int := 10;		-- most lines of a mail server's log have no key
@@ -207,16 +207,16 @@ DECLARE
 	keyless bigint := 0;
 BEGIN
 	FOR entry IN
-		SELECT line, number, CASE WHEN uuids = '{}' AND cardinality(unhyphenated) = 1 THEN unhyphenated ELSE uuids END AS keys
+		SELECT line, number, uuids, ARRAY(SELECT DISTINCT unnest(uuids || unhyphenated)) AS keys
 		FROM pg_temp.read_log(file, upload)
 	LOOP
-		IF cardinality(entry.keys) > 1 THEN
+		IF cardinality(entry.uuids) > 1 THEN
 			RAISE bad_copy_file_format USING MESSAGE = format('line %s of "%s" has several UUIDs', entry.number, file),
-				DETAIL = format('Any of %s could be the idempotency key.', array_to_string(entry.keys, ', ')),
+				DETAIL = format('Any of %s could be the idempotency key.', array_to_string(entry.uuids, ', ')),
 				HINT = 'Delete the other columns, and put each idempotency key on a line of its own.';
-		ELSIF cardinality(entry.keys) = 1 THEN
-			INSERT INTO fact VALUES ('provider', performer, 'effect:' || entry.keys[1]);
-			found_keys := found_keys + 1;
+		ELSIF entry.keys <> '{}' THEN
+			INSERT INTO fact SELECT 'provider', performer, 'effect:' || unnest(entry.keys);
+			found_keys := found_keys + cardinality(entry.keys);
 		ELSIF entry.line ~ '[0-9]' THEN
 			-- Unlike a heading, this may be a damaged key.
 			keyless := keyless + 1;
