@@ -5,6 +5,7 @@ using Wolverine;
 using Wolverine.Configuration;
 using Wolverine.Persistence.Durability;
 using Wolverine.Persistence.Sagas;
+using Wolverine.Runtime;
 using Wolverine.Runtime.Partitioning;
 
 namespace IdemInbox;
@@ -23,13 +24,20 @@ internal static class WolverineInternals
     private static readonly Type? Database =
         Type.GetType("Wolverine.RDBMS.MessageDatabase`1, Wolverine.RDBMS")?.MakeGenericType(typeof(NpgsqlConnection));
 
+    private static readonly PropertyInfo? Rescheduled = typeof(MessageContext).GetProperty("HasRescheduledEnvelope", Private);
+
     public static void RequireVersion()
     {
         if (typeof(WolverineOptions).Assembly.GetName().Version is { Major: >= 7 } version)
             throw new NotSupportedException(
                 $"IdemInbox does not support Wolverine {version.Major}, which moves every message with several handlers to " +
                 "local queues, where they get every copy. Use Wolverine 6.");
+        if (Rescheduled == null)
+            throw Unsupported();
     }
+
+    // The envelope's ScheduledTime does not tell, because Wolverine clears it when it schedules in memory.
+    public static bool HasRescheduled(MessageContext messages) => (bool)Rescheduled!.GetValue(messages)!;
 
     // The field in which UseInterop() and the like leave their changes to an endpoint's mapper.
     public static FieldInfo CustomizationOf(Endpoint endpoint) =>
