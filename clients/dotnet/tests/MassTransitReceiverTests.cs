@@ -136,6 +136,20 @@ public abstract class MassTransitReceiverTests(Edition edition) : EditionTests(e
         }
     }
 
+    // Its first try fails after it has added a row.
+    public class Parcel : ISaga, InitiatedByOrOrchestrates<Work>
+    {
+        public Guid CorrelationId { get; set; }
+
+        public async Task Consume(ConsumeContext<Work> context)
+        {
+            var number = context.GetRetryAttempt() + context.GetRedeliveryCount() + 1;
+            await RowsOf(context).AddAsync(number);
+            if (number == 1)
+                throw new FormatException();
+        }
+    }
+
     public class Responder(Rows rows) : IConsumer<Work>
     {
         public async Task Consume(ConsumeContext<Work> context)
@@ -191,7 +205,8 @@ public abstract class MassTransitReceiverTests(Edition edition) : EditionTests(e
 
         public ConcurrentQueue<Type> Duplicates { get; } = [];
 
-        public bool IsIdle => deliveries.Values.All(left => left == 0);
+        // The count goes below zero if both copies of a failed message are redelivered, because those have the same body.
+        public bool IsIdle => deliveries.Values.All(left => left <= 0);
 
         public bool HasEnded(Guid? id) => ended.ContainsKey(id!.Value);
 
@@ -206,7 +221,7 @@ public abstract class MassTransitReceiverTests(Edition edition) : EditionTests(e
             if (context.GetMessageId() is { } id)
                 ended[id] = true;
             var key = KeyOf(context);
-            if (!deliveries.TryGetValue(key, out var left) || (deliveries[key] = left - 1) == 0)
+            if (!deliveries.TryGetValue(key, out var left) || (deliveries[key] = left - 1) <= 0)
                 return;
             var body = new CopyBodySerializer(context.ContentType, new StringMessageBody(context.Body.GetString()));
             await (await bus.GetSendEndpoint(context.InputAddress)).Send(new SerializedMessageBody(), copy => copy.Serializer = body);
@@ -394,6 +409,34 @@ public abstract class MassTransitReceiverTests(Edition edition) : EditionTests(e
         await StartAsync("shipment", bus => bus.AddSaga<Shipment>());
         await Bus.Publish(new Work(1, Guid.NewGuid()));
         await ExpectAsync("1");
+    }
+
+    [Theory]
+    [InlineData("endpoint", "2")]
+    [InlineData("saga", "")]
+    [InlineData("redelivery on the saga", "2")]
+    public async Task A_failed_try_of_a_saga_commits_nothing(string policy, string orders)
+    {
+        static bool IsRefusal(Exception error) => error.Message.Contains("retried inside its transaction");
+        allowsSagasInMemory = true;
+        isExpected = error => error is FormatException || (policy == "saga" && IsRefusal(error));
+        await StartAsync("parcel", bus => bus.AddSaga<Parcel>((_, saga) =>
+        {
+            if (policy == "saga")
+                saga.UseMessageRetry(retry => retry.Immediate(1));
+            if (policy == "redelivery on the saga")
+                saga.UseDelayedRedelivery(redelivery => redelivery.Intervals(1));
+        }), (memory, context) =>
+        {
+            if (policy == "endpoint")
+                memory.UseMessageRetry(retry => retry.Immediate(1));
+            UseInbox(memory, context);
+        });
+        var id = Guid.NewGuid();
+        await Bus.Publish(new Work(1, id), message => message.MessageId = id);
+        await UntilAsync(async () => transport.HasEnded(id));
+        await ExpectAsync(orders);
+        Assert.Equal(policy == "saga", transport.Errors.Any(IsRefusal));
     }
 
     [Fact]
