@@ -29,29 +29,43 @@ public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
     }
 
     [Theory]
+    [MemberData(nameof(Registrations))]
+    public async Task A_write_that_a_retry_would_repeat_fails_every_try(string registration)
+    {
+        await RunTwiceAsync(registration, "adds, saves");
+        Assert.Equal(("", "retrying retrying"), (await Orders(), await States()));
+        Assert.Matches("writes through a second instance of Shop", (string?)await Errors());
+    }
+
+    [Theory]
     [InlineData("interface", "changes", "", "retrying retrying", 0)]
     [InlineData("interface", "changes, adds to own", "", "retrying retrying", 0)]
-    [InlineData("interface", "adds, saves, changes", "1 2", "parked parked", 1)]
-    [InlineData("interface", "inserts directly, changes", "1 2", "", 2)]
-    [InlineData("interface", "inserts returning, changes", "1 2", "", 2)]
-    [InlineData("interface", "inserts in a block, changes", "1 2", "", 2)]
+    [InlineData("interface", "inserts directly", "", "retrying retrying", 0)]
+    [InlineData("interface", "inserts returning", "", "retrying retrying", 0)]
+    [InlineData("interface", "inserts in a block", "", "retrying retrying", 0)]
+    [InlineData("interface", "catches a failed insert, adds to own", "", "retrying retrying", 0)]
+    [InlineData("interface", "inserts elsewhere, adds, saves", "1 2", "parked parked", 1)]
     [InlineData("interface", "locks, changes", "", "retrying retrying", 0)]
-    [InlineData("transient", "changes, inserts directly", "1 2", "", 2)]
-    [InlineData("interface", "inserts directly, adds", "1 2", "parked parked", 1)]
     [InlineData("interface", "joins, inserts directly, adds", "", "retrying retrying", 0)]
-    [InlineData("interface", "adds, saves, throws", "1 2", "retrying retrying", 1)]
-    [InlineData("interface", "adds, saves", "1 2", "", 1)]
-    [InlineData("interface", "inserts directly", "1 2", "", 1)]
+    [InlineData("interface", "joins, inserts directly, changes", "1 2", "", 1)]
+    [InlineData("interface", "joins, adds, saves, changes", "", "retrying retrying", 0)]
     [InlineData("interface", "joins, inserts directly", "1 2", "", 0)]
     [InlineData("interface", "joins, adds, saves", "1 2", "", 0)]
     [InlineData("interface", "reads, saves, adds to own", "1 2", "", 0)]
     [InlineData("interface", "changes, hands over", "1 2", "", 0)]
     [InlineData("forwarded", "adds", "1 2", "", 0)]
-    [InlineData("pooled", "changes", "", "", 1)]
-    [InlineData("pooled", "adds, adds to own", "1 2", "", 1)]
-    [InlineData("from a factory", "adds", "", "", 1)]
-    [InlineData("pooled", "changes, adds to own", "1 2", "", 1)]
+    [InlineData("pooled", "changes", "", "retrying retrying", 0)]
+    [InlineData("pooled", "adds, adds to own", "", "retrying retrying", 0)]
+    [InlineData("from a factory", "adds", "", "retrying retrying", 0)]
     [InlineData("pooled", "adds, saves, changes", "1 2", "", 1)]
+    [InlineData("pooled", "adds, saves, throws", "1 2", "retrying retrying", 1)]
+    [InlineData("pooled", "inserts directly, changes", "1 2", "", 2)]
+    [InlineData("pooled", "inserts returning, changes", "1 2", "", 2)]
+    [InlineData("pooled", "inserts in a block, changes", "1 2", "", 2)]
+    [InlineData("pooled", "inserts directly, adds", "1 2", "parked parked", 1)]
+    [InlineData("pooled", "joins, adds, saves", "1 2", "", 0)]
+    [InlineData("its own factory", "adds, saves", "1 2", "", 1)]
+    [InlineData("another scope", "inserts directly", "1 2", "", 1)]
     [InlineData("singleton", "adds", "", "", 0)]
     [InlineData("another scope", "adds", "", "", 0)]
     public async Task What_the_handler_does_with_it_decides(
@@ -62,10 +76,12 @@ public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
             Logged.Count(line => !line.Text.Contains("will be retried") && !line.Text.Contains("parked"))));
     }
 
-    [Fact]
-    public async Task An_option_allows_unsaved_changes()
+    [Theory]
+    [InlineData("adds, adds to own")]
+    [InlineData("adds, saves")]
+    public async Task An_option_allows_unsaved_changes_and_separate_writes(string steps)
     {
-        await RunTwiceAsync("interface", "adds, adds to own", allowUnsaved: true);
+        await RunTwiceAsync("interface", steps, allowUnsaved: true);
         Assert.Equal(("1 2", "", 0), (await Orders(), await States(), Logged.Count));
     }
 
@@ -106,15 +122,17 @@ public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
 
     Reservation Row(InboxWork work) => new() { Consumer = Name, OrderId = work.Message.Id[0] - '0', Title = "Dune" };
 
+    Shop Create() => new(new DbContextOptionsBuilder<Shop>().UseNpgsql(Server.Name).Options);
+
     // Returns how the handler gets its context.
     Func<IServiceProvider, DbContext> Register(string how)
     {
         void Connect(DbContextOptionsBuilder options) => options.UseNpgsql(Server.Name);
-        Shop Create() => new(new DbContextOptionsBuilder<Shop>().UseNpgsql(Server.Name).Options);
 
         services.AddLogging(logging => logging.AddProvider(this)).AddSingleton(Server.Source)
             .AddIdemInbox(options => options.Schema = Edition.Schema)
-            .AddDbContext<Shop>(Connect, how == "transient" ? ServiceLifetime.Transient : ServiceLifetime.Scoped);
+            .AddDbContext<Shop>(Connect, how == "transient" ? ServiceLifetime.Transient : ServiceLifetime.Scoped,
+                how == "its own factory" ? ServiceLifetime.Singleton : ServiceLifetime.Scoped);
         _ = how switch
         {
             "interface" => services.AddScoped<IShop, Shop>(),
@@ -123,6 +141,7 @@ public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
             "own options" => services.AddScoped<IShop>(_ => Create()),
             "own options, transient" => services.AddTransient<IShop>(_ => Create()),
             "singleton" => services.AddSingleton<IShop>(_ => Create()),
+            "its own factory" => services.AddDbContextFactory<Shop>(Connect),
             "pooled" => services.AddDbContextPool<IShop, Reports>(Connect),
             "from a factory" => services.AddPooledDbContextFactory<Reports>(Connect).AddScoped<IShop>(
                 scope => scope.GetRequiredService<IDbContextFactory<Reports>>().CreateDbContext()),
@@ -132,6 +151,7 @@ public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
         {
             "transient" => scope.GetRequiredService<Shop>(),
             "keyed" => scope.GetRequiredKeyedService<Shop>(how),
+            "its own factory" => scope.GetRequiredService<IDbContextFactory<Shop>>().CreateDbContext(),
             "another scope" => scope.CreateScope().ServiceProvider.GetRequiredService<Shop>(),
             _ => (DbContext)scope.GetRequiredService<IShop>(),
         };
@@ -162,6 +182,8 @@ public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
                 "inserts directly" => second.Database.ExecuteSqlRaw(insert),
                 "inserts returning" => second.Database.SqlQueryRaw<int>(string.Concat(insert, " RETURNING copies")).ToList(),
                 "inserts in a block" => second.Database.ExecuteSqlRaw(string.Concat("DO $$BEGIN ", insert, "; END$$")),
+                "catches a failed insert" => Record.Exception(() => second.Database.ExecuteSqlRaw(insert)),
+                "inserts elsewhere" => InsertElsewhere(),
                 "locks" => second.Database.SqlQuery<int>($"SELECT copies FROM reservation FOR UPDATE SKIP LOCKED").ToList(),
                 "joins" => Join(),
                 "adds to own" => own.Add(Row(work)),
@@ -169,9 +191,15 @@ public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
                 _ => throw new IOException(step),
             };
 
+        int InsertElsewhere()
+        {
+            using var other = Create();
+            return other.Database.ExecuteSqlRaw(insert);
+        }
+
         IDbContextTransaction? Join()
         {
-            second.Database.SetDbConnection(work.Connection);
+            second.Database.SetDbConnection(own.Database.GetDbConnection());
             return second.Database.UseTransaction(own.Database.CurrentTransaction!.GetDbTransaction());
         }
     }

@@ -26,6 +26,12 @@ internal sealed class ScopedContexts(IServiceCollection? services)
         }
     }
 
+    // Any other context, such as a singleton or a background task's, may be in use or be saved later.
+    public bool EndsWith(IServiceProvider scope, UntypedContext context) => context.HasOptionsFrom(scope) || (services == null
+        ? Resolve(scope, context.Type, key: null).Contains(context.Instance)
+        : registrations.GetOrAdd(context.Type, RegistrationsOf).Any(service => service.Lifetime == ServiceLifetime.Transient
+            || Resolve(scope, service.ServiceType, service.ServiceKey).Contains(context.Instance)));
+
     private static IEnumerable<object?> Resolve(IServiceProvider scope, Type type, object? key)
     {
         try
@@ -37,12 +43,6 @@ internal sealed class ScopedContexts(IServiceCollection? services)
             return [];      // it works only in a web request, so the handler did not get it either
         }
     }
-
-    // Any other context, such as a singleton or a background task's, may be in use or be saved later.
-    private bool EndsWith(IServiceProvider scope, UntypedContext context) => context.HasOptionsFrom(scope) || (services == null
-        ? Resolve(scope, context.Type, key: null).Contains(context.Instance)
-        : registrations.GetOrAdd(context.Type, RegistrationsOf).Any(service => service.Lifetime == ServiceLifetime.Transient
-            || Resolve(scope, service.ServiceType, service.ServiceKey).Contains(context.Instance)));
 
     private ServiceDescriptor[] RegistrationsOf(Type context) => [.. services!.Where(service =>
         service.Lifetime != ServiceLifetime.Singleton && context.IsAssignableTo(

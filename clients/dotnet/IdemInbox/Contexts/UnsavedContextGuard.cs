@@ -6,6 +6,7 @@ namespace IdemInbox;
 
 // Only the DbContext that a registration names is saved with the claim. This fails a try that leaves
 // changes in another one of its scope, which would otherwise be recorded as processed without its work.
+// It also refuses a write through a second instance that the scope provides, which would commit by itself.
 internal sealed partial class UnsavedContextGuard(IServiceCollection services, string consumer, ILogger log)
 {
     private readonly ScopedContexts scoped = new(services);
@@ -34,11 +35,21 @@ internal sealed partial class UnsavedContextGuard(IServiceCollection services, s
         private ConcurrentDictionary<UntypedContext, bool>? others;
         private ConcurrentDictionary<UntypedContext, bool>? wroteDirectly;
         private bool hasSavedOwn, hasCommitted;
+        private volatile string? refusal;
 
         public async Task RunAsync(InboxWork work, Func<Task> handler)
         {
             hasCommitted = false;
-            await ContextEvents.ObserveAsync(handler, Note);
+            try
+            {
+                await ContextEvents.ObserveAsync(handler, (context, happened) => Note(context, happened, work.Services));
+            }
+            catch (Exception error) when (refusal != null && !error.ForbidsRetry())
+            {
+                // The refusal counts, whether the handler has wrapped it or swallowed it.
+            }
+            if (refusal != null)
+                throw Failure(refusal);
             if (others == null)
                 return;
             foreach (var (context, isSavedByHandler) in others)
@@ -46,7 +57,7 @@ internal sealed partial class UnsavedContextGuard(IServiceCollection services, s
                     Check(context, work);
         }
 
-        private void Note(UntypedContext context, ContextEvent happened)
+        private void Note(UntypedContext context, ContextEvent happened, IServiceProvider scope)
         {
             if (context == own)
             {
@@ -62,6 +73,11 @@ internal sealed partial class UnsavedContextGuard(IServiceCollection services, s
                 case ContextEvent.Saving:
                     seen[context] = true;
                     break;
+                // An instance from a factory or another scope is separate on purpose.
+                case ContextEvent.WillWrite
+                    when IsSecondInstance(context) && !hasJoined!(context.Instance) && guard.scoped.EndsWith(scope, context):
+                    throw new InvalidOperationException(
+                        refusal = $"The handler writes through {NameOf(context)}, which a retry would repeat. {Remedy(context)}");
                 case ContextEvent.WroteRows or ContextEvent.WroteDirectly:
                     // A handler that takes it for the saved one expects its later changes to be saved.
                     if (happened == ContextEvent.WroteRows && IsSecondInstance(context))
@@ -88,16 +104,15 @@ internal sealed partial class UnsavedContextGuard(IServiceCollection services, s
             // A handler may load and change an entity, and then write it in another way.
             var mayBeWritten = (work.HasUsedConnection || wroteDirectly?.ContainsKey(context) == true)
                 && states.All(state => state == "Modified");
-            // Another class, such as an audit log, is not mistaken for the named one, and may save itself later.
-            var isSeparate = own != null && !IsSecondInstance(context);
-            if (mayBeWritten || isSeparate)
-                guard.WarnOnce($"{problem} The message counts as processed without those changes.");
-            else if (hasCommitted)      // each retry would repeat that work
-                throw new InvalidMessageException(
-                    $"{problem} This try has also committed work outside the claim, which a replay would repeat.");
-            else
-                throw new InvalidOperationException(problem);
+            if (!mayBeWritten)
+                throw Failure(problem);
+            guard.WarnOnce($"{problem} The message counts as processed without those changes.");
         }
+
+        // Work that has committed would be repeated by each retry, so the message is then parked.
+        private Exception Failure(string problem) => hasCommitted
+            ? new InvalidMessageException($"{problem} This try has also committed work outside the claim, which a replay would repeat.")
+            : new InvalidOperationException(problem);
 
         private bool IsSecondInstance(UntypedContext context) => context.Type == own?.Type;
 
@@ -110,7 +125,8 @@ internal sealed partial class UnsavedContextGuard(IServiceCollection services, s
                 $"AddIdemInboxRunner<{context.Type.Name}, THandler>() from IdemInbox.EntityFrameworkCore.",
             var name when IsSecondInstance(context) => $"Register {name} as scoped, and any interface with " +
                 $"AddScoped<TInterface>(scope => scope.GetRequiredService<{name}>()).",
-            var name => $"Only {name} is saved with the claim.",
+            var name => $"Only {name} is saved with the claim. For another context, first pass the connection and transaction of {name} " +
+                "to its Database.SetDbConnection() and UseTransaction(), and then call its SaveChangesAsync().",
         } + " If this is intended, set AllowUnsavedChanges.";
     }
 }

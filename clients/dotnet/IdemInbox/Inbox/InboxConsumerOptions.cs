@@ -56,7 +56,8 @@ public sealed record InboxConsumerOptions
     public TimeSpan PublishTimeout { get; set; } = Publishing.DefaultTimeout;
 
     /// <summary>
-    /// Lets a handler leave unsaved changes in another DbContext than the one that the consumer is registered with.
+    /// Lets a handler leave unsaved changes in another DbContext than the one that the consumer is registered with,
+    /// and write through a second instance of that one. Such changes are lost, and a retry repeats such a write.
     /// </summary>
     public bool AllowUnsavedChanges { get; set; }
 
