@@ -1,11 +1,14 @@
 """Which of Python's callables count as one handler, and the manual's find_id for UUIDs."""
 import functools
+import sys
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from idem_inbox import Message, UsageError
 from idem_inbox.psycopg import Runner
+from idem_inbox.runner.shared_consumers import Occupancy
 from servers import APP
 
 
@@ -46,6 +49,22 @@ def test_handlers_are_compared_by_their_code(world, handler_of):
             rival.handle(Message("a"))
     with rival:
         rival.handle(Message("a"))
+
+
+def test_a_runner_can_start_while_another_of_its_consumer_stops():
+    def start_and_stop(occupancy):
+        for _ in range(50_000):
+            occupancy.take(("shop", None, "c"))
+            occupancy.release()
+
+    interval = sys.getswitchinterval()
+    sys.setswitchinterval(1e-6)
+    try:
+        with ThreadPoolExecutor() as threads:
+            list(threads.map(start_and_stop, [Occupancy(Payments()), Occupancy(Payments())]))
+    finally:
+        sys.setswitchinterval(interval)
+    start_and_stop(Occupancy(Refunds()))
 
 
 def test_an_invalid_pattern_of_topics_is_refused():

@@ -115,7 +115,17 @@ sub test_types
 		[ "a multirange's function", 'CREATE TYPE u AS RANGE (subtype = int, subtype_diff = app.distance, multirange_type_name = t)', '' ],
 		[ "a range's operator class", qq{
 			CREATE OPERATOR CLASS ops FOR TYPE int USING btree AS $operators, FUNCTION 1 app.compare(int, int);
-			CREATE TYPE t AS RANGE (subtype = int, subtype_opclass = ops)}, '' ]);
+			CREATE TYPE t AS RANGE (subtype = int, subtype_opclass = ops)}, '' ],
+		[ "an operator's function", q{
+			CREATE OPERATOR <-> (LEFTARG = int, RIGHTARG = int, FUNCTION = app.distance);
+			CREATE DOMAIN t AS int CHECK (VALUE <-> 0 < 9)}, '' ],
+		# OIDs are unique only within a catalog, and pg_upgrade keeps those of types but not of functions.
+		[ "a function with its type's OID", q{
+			CREATE DOMAIN t AS int;
+			CREATE FUNCTION app.twin(int) RETURNS bool LANGUAGE plpgsql AS 'BEGIN RETURN true; END';
+			DELETE FROM pg_depend WHERE classid = 'pg_proc'::regclass AND objid = 'app.twin'::regproc;
+			UPDATE pg_proc SET oid = 't'::regtype, proowner = 'app'::regrole WHERE proname = 'twin'},
+			'ALTER DOMAIN t ADD CHECK (app.twin(VALUE))' ]);
 
 	foreach my $type (@types)
 	{
@@ -211,9 +221,21 @@ sub test_whole_calls
 	return;
 }
 
+# A session remembers an answer for each role and table, and has room for only so many.
+sub test_many_owners
+{
+	my @owners = map { "owner_$_" } 1 .. 200;
+	my $check = 'SELECT idem_inbox_private._idem_require_own_code();';
+
+	sql(join '', map { "CREATE ROLE $_ SUPERUSER;" } @owners);
+	is(errors(join('', map { "SET ROLE $_; $check" } @owners) . "RESET ROLE; $fail"), '', 'one session checks the code of many owners');
+	return;
+}
+
 test_broad_grant();
 test_types();
 test_whole_calls();
+test_many_owners();
 
 $session->quit;
 $node->stop;

@@ -217,6 +217,18 @@ def test_a_colleagues_decision_costs_no_other_answer(browser):
     assert "Abandoned and replayed by postgres" in browser.texts(".history dd")
 
 
+def test_skipped_answers_lead_back_to_the_causes(browser):
+    send_emails(1, keyed=True)
+    interrupt(1)
+    browser.click("Causes")
+    browser.element(f"[name='{answer(1)}'][value=done]").click()
+    sql("SELECT idem_settle('effect:1', 'news', 'attempt 1', 'redo')")
+    browser.click("Record the answers")
+    assert browser.text("h1") == "Recorded 0 of 1 answer"
+    browser.click("Back to the causes")
+    assert browser.text("h1") == "Causes"
+
+
 def test_malformed_answers_change_nothing(operator):
     send_emails(2, keyed=True)
     interrupt(1, 2)

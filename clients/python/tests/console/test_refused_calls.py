@@ -116,6 +116,16 @@ def test_an_effect_is_done_if_one_of_its_records_remains(browser, operator):
     assert (numbers_in("completed"), numbers_in("abandoned")) == ([1, 3], [2, 4])
 
 
+def test_the_notice_about_a_long_text_fits_into_the_cookie(browser, operator):
+    interrupt(1, 4)
+    paste(browser, operator, *ROWS)
+    text = " ".join(map(key, range(500)))
+    browser.script("arguments[0].value = arguments[1]", browser.element("[name=containing]"), text)
+    browser.click("Leave them out")
+    assert [notice[:30] for notice in browser.texts(".notice")] == [
+        f'No record contains "{text[:10]}']
+
+
 def test_each_key_of_a_line_has_its_own_tick(browser, operator):
     interrupt(1, 4)
     paste(browser, operator, " ".join(ROWS))

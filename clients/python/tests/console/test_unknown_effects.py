@@ -336,6 +336,12 @@ def test_a_redo_after_a_restore_needs_the_period_that_the_page_shows(operator, t
     assert numbers_in("abandoned") == [1, 2]
 
 
+def test_a_period_may_be_pasted_with_spaces_around_it(operator):
+    interrupt(1, 2)
+    period = {"keys": key(1), "start": " 2000-01-01 00:00 UTC ", "end": f" {now()} "}
+    assert "as done and redo 1?" in last_step(operator, period).text
+
+
 def test_a_bad_period_loses_no_keys(operator):
     interrupt(1, 2)
     for start, end, complaint in [

@@ -104,6 +104,17 @@ def test_a_replay_of_outgoing_messages_says_which_failed_again(browser):
     assert headline() == "Replay finished: 8 sent or deleted"
 
 
+def test_a_deleted_outgoing_message_hides_no_failure_of_another(browser):
+    replay(browser, "NOT_FOUND", "Replay 8 outgoing messages")
+    ids = [row[0] for row in sql("SELECT id FROM idem_unsent_take('billing', 8)")]
+    sql("SELECT idem_sent(%s::uuid[])", ids[:5])
+    sql("SELECT idem_unsent_fail(%s, 'hopeless')", ids[5])
+    sql("SELECT idem_unsent_fail(id, 'another error') FROM unnest(%s::uuid[]) id", ids[6:])
+    sql("SELECT idem_settle_cause('billing', 'unsent', 'hopeless', 'dismiss')")
+    browser.click("Causes")
+    assert browser.text(".drain h2") == "Replay finished: 6 sent or deleted, 2 failed again"
+
+
 def test_replaying_all_is_followed_too(browser):
     browser.click("Causes")
     browser.click("Replay all of billing…")
