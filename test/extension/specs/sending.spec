@@ -48,6 +48,7 @@ step two_commit			{ COMMIT; }
 
 session three
 step three_send			{ BEGIN; SELECT idem_claim('e', 'mail'); SELECT count(idem_send('e1', '')); }
+step three_fail			{ BEGIN; SELECT idem_fail('f', 'mail', 'down', 'x'); }
 step add_rule			{ CREATE RULE other AS ON UPDATE TO idem_outbox DO ALSO NOTHING; }
 step drop_rule			{ DROP RULE other ON idem_outbox; }
 step three_commit		{ COMMIT; }
@@ -80,3 +81,6 @@ permutation two_register three_send two_unregister(three_commit) three_commit
 
 # It then keeps its unfinished attempts too.
 permutation two_attempt three_send two_give_up(three_commit) three_commit two_attempt
+
+# It also stays if an open transaction has stored a message.
+permutation two_register three_fail two_unregister(three_commit) three_commit
