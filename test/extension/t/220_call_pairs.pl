@@ -89,7 +89,11 @@ my %is_accepted = map { $_ => 1 } map { expand(s/^both/{extension,portable}/r) }
 	# An erasure does not stop the consumers, so a new mismatch or letter can outlast it.
 	'both {dismissed,failed,mismatched,parked,processed,received,reused,taken}: erase {claim,deliver,redeliver}_other',
 	'both {dismissed,failed,parked,processed,received,taken}: {claim,redeliver}_other erase',
-	'both {dismissed,failed,processed,taken}: deliver_other erase',
+	'both {dismissed,processed}: deliver_other erase',
+	'extension {failed,taken}: deliver_other erase',
+	# After a correction, the first content is the other one.
+	'both corrected: claim erase',
+	'extension corrected: {defer erase,erase claim}',
 	'portable lapsed: dead_attempt erase');
 
 my $helpers = <<'SQL';
