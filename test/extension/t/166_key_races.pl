@@ -10,7 +10,7 @@ use File::Basename qw(dirname);
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemPortable;
-use IdemTest qw(bare_claims);
+use IdemTest qw(bare_claims no_worker);
 use IPC::Run;
 use PostgreSQL::Test::Utils;
 use Test::More;
