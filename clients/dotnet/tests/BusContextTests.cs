@@ -84,13 +84,15 @@ public class BusContextTests(PortableEdition edition) : VerdictsBase(edition), I
         await using var queue = await TestQueue.CreateAsync();
         using var host = Build(bus, queue.Name);
         await host.StartAsync();
+        // Wolverine logs a failure twice, and the second line must not be left for the next play.
+        bool IsLast(string line) => bus != "Wolverine" || line.Contains("was moved to the error queue");
         async Task<string> PlayAsync(string steps, Func<string, bool> isOutcome)
         {
             var job = new Job($"{Guid.NewGuid()}", steps);
             Logged.Clear();
             await (bus == "Wolverine" ? host.MessageBus().SendAsync(job).AsTask() : host.Services.GetRequiredService<IBus>().Publish(job));
             await Wait.UntilAsync(async () => (await Server.OrdersAsync(job.Consumer)).StartsWith('1')
-                || Logged.Any(line => line.Level == LogLevel.Error && isOutcome($"{line.Error}")));
+                || Logged.Any(line => line.Level == LogLevel.Error && IsLast(line.Text) && isOutcome($"{line.Error}")));
             return await Server.OrdersAsync(job.Consumer);
         }
 
