@@ -14,26 +14,7 @@ use Test::More;
 
 # The facts that the version in progress removes (-) and adds (+) on purpose.
 my %differences = (extension => <<'EXTENSION', portable => <<'PORTABLE');
-+ function idem_auto_register allowed boolean DEFAULT NULL::boolean boolean f v f u f
-+ grant EXECUTE on idem_auto_register(boolean) to - f
-+ grant EXECUTE on idem_auto_register(boolean) to postgres f
-- function idem_dismiss_line consumer text, key text, until timestamp with time zone DEFAULT NULL::timestamp with time zone bigint f v f u f
-+ function idem_dismiss_line consumer text, key text, until timestamp with time zone DEFAULT 'infinity'::timestamp with time zone bigint f v f u f
-- function idem_forget_many IN consumer text, IN received_from timestamp with time zone DEFAULT NULL::timestamp with time zone, IN received_to timestamp with time zone DEFAULT NULL::timestamp with time zone, IN message_ids anycompatiblearray DEFAULT NULL::text[], IN two_phase boolean DEFAULT false, IN dry_run boolean DEFAULT false, INOUT records bigint DEFAULT NULL::bigint p v f u f
-+ function idem_forget_many IN consumer text, IN received_from timestamp with time zone DEFAULT NULL::timestamp with time zone, IN received_to timestamp with time zone DEFAULT 'infinity'::timestamp with time zone, IN message_ids anycompatiblearray DEFAULT '[0:0]={""}'::text[], IN two_phase boolean DEFAULT false, IN dry_run boolean DEFAULT false, INOUT records bigint DEFAULT NULL::bigint p v f u f
-- function idem_replay consumer text, message_ids anycompatiblearray DEFAULT NULL::text[], since timestamp with time zone DEFAULT NULL::timestamp with time zone bigint f v f u f
-+ function idem_replay consumer text, message_ids anycompatiblearray DEFAULT '[0:0]={""}'::text[], since timestamp with time zone DEFAULT '-infinity'::timestamp with time zone bigint f v f u f
-- function idem_settle_cause consumer text, entry text, cause text, action text, until timestamp with time zone DEFAULT NULL::timestamp with time zone bigint f v f u f
-+ function idem_settle_cause consumer text, entry text, cause text, action text, until timestamp with time zone DEFAULT 'infinity'::timestamp with time zone bigint f v f u f
 EXTENSION
-- function idem_dismiss_line consumer text, key text, until timestamp with time zone DEFAULT NULL::timestamp with time zone bigint f v f u t
-+ function idem_dismiss_line consumer text, key text, until timestamp with time zone DEFAULT 'infinity'::timestamp with time zone bigint f v f u t
-- function idem_forget_many IN consumer text, IN received_from timestamp with time zone DEFAULT NULL::timestamp with time zone, IN received_to timestamp with time zone DEFAULT NULL::timestamp with time zone, IN message_ids anycompatiblearray DEFAULT NULL::text[], IN two_phase boolean DEFAULT false, IN dry_run boolean DEFAULT false, INOUT records bigint DEFAULT NULL::bigint p v f u t
-+ function idem_forget_many IN consumer text, IN received_from timestamp with time zone DEFAULT NULL::timestamp with time zone, IN received_to timestamp with time zone DEFAULT 'infinity'::timestamp with time zone, IN message_ids anycompatiblearray DEFAULT '[0:0]={""}'::text[], IN two_phase boolean DEFAULT false, IN dry_run boolean DEFAULT false, INOUT records bigint DEFAULT NULL::bigint p v f u t
-- function idem_replay consumer text, message_ids anycompatiblearray DEFAULT NULL::text[], since timestamp with time zone DEFAULT NULL::timestamp with time zone bigint f v f u t
-+ function idem_replay consumer text, message_ids anycompatiblearray DEFAULT '[0:0]={""}'::text[], since timestamp with time zone DEFAULT '-infinity'::timestamp with time zone bigint f v f u t
-- function idem_settle_cause consumer text, entry text, cause text, action text, until timestamp with time zone DEFAULT NULL::timestamp with time zone bigint f v f u t
-+ function idem_settle_cause consumer text, entry text, cause text, action text, until timestamp with time zone DEFAULT 'infinity'::timestamp with time zone bigint f v f u t
 PORTABLE
 
 my @kinds = qw(application consumer operator monitor backup replication test);

@@ -72,7 +72,7 @@ public class RunnerPolicyOnExtension(ExtensionEdition edition) : RunnerPolicyTes
         await Ask("CREATE SCHEMA old; CREATE FUNCTION old.idem_version() RETURNS text RETURN '1.15.0'");
         try
         {
-            Assert.Contains("needs 2.0 or later", await Refusal("old"));
+            Assert.Contains("needs 3.0 or later", await Refusal("old"));
             Assert.Contains("Set Schema", await Refusal(null));
             await Runner(Reserves, settings: $"Search Path='{Edition.Quoted}, old, public'").HandleAsync(Order(1));
             Assert.Contains("My.Inbox", Assert.Single(Lines("second inbox")));

@@ -27,8 +27,8 @@ public class StartCheckTests(ChangingEdition edition) : VerdictsBase(edition), I
         ];
         await Claims("1.9.0");
         foreach (var call in calls)
-            Assert.Contains("needs 2.0 or later", (await Assert.ThrowsAnyAsync<InvalidOperationException>(call)).Message);
-        await Claims("2.0.0");
+            Assert.Contains("needs 3.0 or later", (await Assert.ThrowsAnyAsync<InvalidOperationException>(call)).Message);
+        await Claims("3.0.0");
         Assert.Equal((Verdict.Ack, "1"), ((await consumer.HandleAsync(Message("a"))).Verdict, await Orders()));
     }
 

@@ -24,9 +24,9 @@ def test_an_old_inbox_is_refused_until_it_is_updated(inbox_database, old):
     inbox = Inbox(inbox_database, "c")
     set_version(inbox_database, old)
     for call in request, lambda: inbox.process(Message("a"), nothing):
-        with pytest.raises(UsageError, match=r"needs 2.0 or later. Run install\(\)"):
+        with pytest.raises(UsageError, match=r"needs 3.0 or later. Run install\(\)"):
             call()
-    set_version(inbox_database, "2.0.0")
+    set_version(inbox_database, "3.0.0")
     assert request() and inbox.process(Message("a"), nothing).outcome == "claimed"
 
 

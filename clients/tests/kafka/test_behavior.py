@@ -230,7 +230,7 @@ def test_refusals(world):
     world.database.execute(
         "UPDATE pg_extension SET extversion = '1.15' WHERE extname = 'idem_inbox'")
     world.database.execute("CREATE OR REPLACE FUNCTION idem_version() RETURNS text RETURN '1.15.0'")
-    world.require_failure({}, "needs 2.0 or later")
+    world.require_failure({}, "needs 3.0 or later")
 
 
 def test_a_stored_message_of_another_topic_is_parked(world):

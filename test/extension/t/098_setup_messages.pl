@@ -43,7 +43,7 @@ is( $node->safe_psql('portable', q{
 	'secret', 'because it follows the default');
 
 $node->safe_psql('extension', q{
-	CREATE EXTENSION idem_inbox VERSION '2.0'; INSERT INTO idem_consumer (name, owner) VALUES ('old', 'gone')});
+	CREATE EXTENSION idem_inbox VERSION '3.0'; INSERT INTO idem_consumer (name, owner) VALUES ('old', 'gone')});
 is(messages('extension', 'ALTER EXTENSION idem_inbox UPDATE'), '',
 	'an update mentions no access method, and does not mistake a missing owner for a writer');
 is($node->safe_psql($_, q{SELECT status FROM idem_health() WHERE "check" = 'persistence'}),

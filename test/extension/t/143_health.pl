@@ -204,7 +204,7 @@ is_cured('ring', qr/^error: The inbox is only partly restored: consumer "c" shar
 
 sql('CREATE DATABASE older');
 my ($status, $update) = split /\|/, $node->safe_psql('older', q{
-	CREATE EXTENSION idem_inbox VERSION '2.0';
+	CREATE EXTENSION idem_inbox VERSION '3.0';
 	SELECT status, hint FROM idem_health() WHERE "check" = 'version'});
 is($status, 'warning', 'version: the SQL objects are older than the library');
 is($node->safe_psql('older', qq{$update SELECT status FROM idem_health() WHERE "check" = 'version'}),

@@ -264,7 +264,7 @@ sub test_update
 {
 	my $dump = $node->basedir . '/dump.sql';
 
-	set_up('update', $edition eq 'extension' ? q{CREATE EXTENSION idem_inbox VERSION '2.0'} : undef);
+	set_up('update', $edition eq 'extension' ? q{CREATE EXTENSION idem_inbox VERSION '3.0'} : undef);
 	as($installer, $edition eq 'extension' ? "ALTER EXTENSION idem_inbox UPDATE; $grant" : $grant . IdemPortable::script());
 	is(answers('app'), $allowed, "$edition: the right works with an update");
 

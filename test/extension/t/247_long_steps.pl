@@ -228,7 +228,7 @@ test_move($exit, 'without-library');
 $node->safe_psql('postgres', "CREATE DATABASE $_ OWNER migrator") foreach qw(outdated starter);
 set_timeouts($node, $_) foreach qw(outdated starter);
 $database = 'outdated';
-sql(q{CREATE EXTENSION idem_inbox VERSION '2.0'});
+sql(q{CREATE EXTENSION idem_inbox VERSION '3.0'});
 ends('the update', 'administrator', example('docs/operations/upgrading.md', 'update'), 'LOCK idem_consumer');
 my $version = q{SELECT extversion FROM pg_extension WHERE extname = 'idem_inbox'};
 is(sql($version), $node->safe_psql('other_node', $version), 'and reaches this version');

@@ -39,7 +39,7 @@ internal sealed record Installation(string Schema, bool IsVisible, bool IsPortab
         "idem_unsent_release idem_unsent_report idem_unsent_fail idem_unsent_age " +
         "idem_begin idem_complete idem_extend idem_takeover idem_abandon ";
 
-    private static readonly Version Oldest = new("2.0");
+    private static readonly Version Oldest = new("3.0");
 
     private static readonly ConcurrentDictionary<(string Pool, string? Schema, Needs Needs), bool> Passed = [];
 

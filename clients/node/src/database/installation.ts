@@ -28,7 +28,7 @@ const FOR_SENDING = [
   'send', 'sent', 'unsent_ready', 'unsent_lease', 'unsent_renew', 'unsent_release', 'unsent_report',
   'unsent_fail', 'unsent_age', 'begin', 'complete', 'extend', 'takeover', 'abandon'];
 
-const OLDEST = '2.0';
+const OLDEST = '3.0';
 
 /** A row of INBOXES. */
 export interface Installation {

@@ -82,7 +82,7 @@ def test_a_page_follows_its_replay(browser):
 @pytest.mark.one_edition
 def test_an_inbox_of_the_oldest_supported_version(operator, monitor):
     sql("""DROP SCHEMA inbox CASCADE; CREATE SCHEMA inbox;
-           CREATE EXTENSION idem_inbox SCHEMA inbox VERSION '2.0'""")
+           CREATE EXTENSION idem_inbox SCHEMA inbox VERSION '3.0'""")
     sql("SELECT idem_grant('ops', 'operator'), idem_register('billing', owner => 'consumers')")
     sql("SELECT idem_grant('exporter', 'monitor')")
     fail("m-", 2, "bug", retry=False)

@@ -46,7 +46,7 @@ def test_an_own_loop_parks_a_try_whose_commit_is_not_confirmed(world: World) -> 
     expect_parked(world, runner)
 
 
-@scenario(only=RUNNERS, since="3.0")
+@scenario(only=RUNNERS)
 def test_the_question_is_asked_inside_a_transaction(world: World) -> None:
     """A pooler may send a lone SELECT to a replica, which does not know the commit yet."""
     world.sql("ALTER ROLE app SET log_statement = 'all'")
@@ -87,17 +87,17 @@ def handle_with_answer(world: World, answer: str) -> None:
 
 
 # EF Core's runner asks only after a hook has spoiled the transaction.
-@scenario(only=RUNNERS[:-1], since="3.0")
+@scenario(only=RUNNERS[:-1])
 def test_handle_returns_and_parks_once_if_no_commit_is_confirmed(world: World) -> None:
     handle_with_answer(world, "RETURN 'in progress'")
 
 
-@scenario(only=RUNNERS[:-1], since="3.0")
+@scenario(only=RUNNERS[:-1])
 def test_handle_returns_and_parks_once_if_no_transaction_is_known(world: World) -> None:
     handle_with_answer(world, "RETURN true_status('4000000000')")
 
 
-@scenario(only=RUNNERS[:-1], since="3.0")
+@scenario(only=RUNNERS[:-1])
 def test_a_mismatch_or_a_redelivery_is_kept_once_if_no_commit_is_confirmed(world: World) -> None:
     """A consumer cannot look a mismatch up, so it parks the content under a substitute id too."""
     runner = create(world, polling=False)

@@ -40,7 +40,7 @@ def expect_no_trace(world, runner):
     expect((world.sql("TABLE idem_attention"), world.unsent("id"), runner.warnings()), ([], {}, []))
 
 
-@scenario(quick=True, adapters=True, since="3.0")
+@scenario(quick=True, adapters=True)
 def test_a_slot_begins_nothing_after_a_discard(world):
     """An effect notices when it completes, and another before it begins."""
     def handler(attempt):

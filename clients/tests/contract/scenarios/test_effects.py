@@ -60,7 +60,7 @@ def test_an_effect_and_what_follows_it_arrive_without_help(world):
     expect((mailer.called(), [each.text for each in runner.published]), (["receipt"], ["event"]))
 
 
-@scenario(quick=True, adapters=True, since="3.0")
+@scenario(quick=True, adapters=True)
 def test_an_effect_runs_once_after_the_commit(world):
     conflicts = ["CALL fail('40001')"]
 

@@ -6,7 +6,7 @@ from harness.world import World
 REMEDY = "each handler its own consumer"
 
 
-@scenario(quick=True, any_edition=True, since="3.0")
+@scenario(quick=True, any_edition=True)
 def test_a_second_handler_is_refused_until_the_first_runner_has_stopped(world: World) -> None:
     runner = world.start(Raise())
     runner.handle("refund").wait()
@@ -33,7 +33,7 @@ def test_a_new_closure_of_the_same_code_is_the_same_handler(world: World) -> Non
     expect(world.effects(), ["a"])
 
 
-@scenario(any_edition=True, since="3.0")
+@scenario(any_edition=True)
 def test_a_consumer_is_held_until_its_last_runner_has_stopped(world: World) -> None:
     runner = world.start()
     runner.call("start_rival", same_code=True).wait()
@@ -41,7 +41,7 @@ def test_a_consumer_is_held_until_its_last_runner_has_stopped(world: World) -> N
     require(REMEDY in runner.call("start_rival").error(), "an unclear error")
 
 
-@scenario(only=["python", "asyncio", "dotnet"], any_edition=True, since="3.0")
+@scenario(only=["python", "asyncio", "dotnet"], any_edition=True)
 def test_a_stored_message_of_another_topic_is_parked(world: World) -> None:
     topics = {"own": "pay.v1", "pattern": "fees-eu", "foreign": "refunds", "dot": "pay-v1",
               "longer": "pay.v12", "webhook": None}

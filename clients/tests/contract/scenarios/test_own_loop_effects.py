@@ -74,7 +74,7 @@ def test_act_in_a_handler_is_refused_only_for_the_handlers_own_id(world: World) 
     expect((world.effects(), runner.warnings()), (["finds it done", "performs"], []))
 
 
-@scenario(only=RUNNERS, quick=True, any_edition=True, since="3.0")
+@scenario(only=RUNNERS, quick=True, any_edition=True)
 def test_a_second_act_under_the_same_names_fails_every_try(world: World) -> None:
     def handler(attempt: Callback) -> None:
         attempt.act("orders", "email")

@@ -12,7 +12,7 @@ def send_mail(attempt: Callback) -> None:
     attempt.send(attempt.id.encode(), destination="email", properties=properties)
 
 
-@scenario(quick=True, any_runtime=True, since="3.0", inbox_since="3.0")
+@scenario(quick=True, any_runtime=True, inbox_)
 def test_the_end_of_the_schedule_is_logged_as_an_error(world: World) -> None:
     runner = create(world, send_mail, mailer=Mailer(Raise("later")))
     runner.handle("a").wait()
@@ -23,7 +23,7 @@ def test_the_end_of_the_schedule_is_logged_as_an_error(world: World) -> None:
         expect([level for level, _ in runner.logged("parked")], levels)
 
 
-@scenario(any_runtime=True, since="3.0")
+@scenario(any_runtime=True)
 def test_a_redelivery_that_ends_the_schedule_logs_an_error(world: World) -> None:
     """The schedule is short, because a slot leaves an old message to the dispatcher."""
     world.sql("SELECT idem_set_schedule('orders', '1 s', '1 s', '5 s')")
@@ -35,7 +35,7 @@ def test_a_redelivery_that_ends_the_schedule_logs_an_error(world: World) -> None
         expect([level for level, _ in runner.logged("parked")], levels)
 
 
-@scenario(only=PLAIN_RUNNERS, since="3.0")
+@scenario(only=PLAIN_RUNNERS)
 def test_an_own_loop_acknowledges_and_logs_an_error_at_the_end_of_the_schedule(
         world: World) -> None:
     def refuse(_outgoing: Callback) -> None:
@@ -50,7 +50,7 @@ def test_an_own_loop_acknowledges_and_logs_an_error_at_the_end_of_the_schedule(
         expect([level for level, _ in loop.log].count("error"), 1 if parked else 0)
 
 
-@scenario(any_edition=True, any_runtime=True, since="3.0")
+@scenario(any_edition=True, any_runtime=True)
 def test_a_message_that_is_deleted_during_its_call_is_not_logged_as_parked(world: World) -> None:
     gate = Gate()
 

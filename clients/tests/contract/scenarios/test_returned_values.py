@@ -37,7 +37,7 @@ def expect_parked_for_good(world: World, runner: Runner) -> None:
     runner.run_due(AMPLE).wait()
 
 
-@scenario(only=RUNNERS, quick=True, since="3.0")
+@scenario(only=RUNNERS, quick=True)
 def test_an_effect_that_returns_a_value_is_not_repeated_even_within_its_window(
         world: World) -> None:
     mailer = Mailer(VALUES, was_done=False, idempotency_window=86400)
@@ -57,7 +57,7 @@ def test_an_effect_that_returns_a_value_is_not_repeated_even_within_its_window(
     expect(set(world.unsent("parked")), VALUES.keys() - {"receipt", "false"})
 
 
-@scenario(only=RUNNERS, any_edition=True, since="3.0")
+@scenario(only=RUNNERS, any_edition=True)
 def test_a_publisher_that_returns_a_value_is_not_repeated_until_a_replay(world: World) -> None:
     calls = []
 
@@ -76,7 +76,7 @@ def test_a_publisher_that_returns_a_value_is_not_repeated_until_a_replay(world: 
     eventually(lambda: sorted(each.text for each in corrected.published), sorted(VALUES))
 
 
-@scenario(only=RUNNERS, any_edition=True, since="3.0")
+@scenario(only=RUNNERS, any_edition=True)
 def test_an_own_loop_acknowledges_and_parks_what_returned_a_value(world: World) -> None:
     calls = []
 
@@ -92,7 +92,7 @@ def test_an_own_loop_acknowledges_and_parks_what_returned_a_value(world: World) 
     expect([level for level, _ in loop.logged(REMEDY)], ["error"])
 
 
-@scenario(only=RUNNERS, since="3.0")
+@scenario(only=RUNNERS)
 def test_an_act_that_returns_a_value_is_parked_with_its_handlers_message(world: World) -> None:
     loop = world.create(lambda attempt: attempt.act("orders", "email", returns=503),
                         schema="In box")

@@ -16,27 +16,27 @@ def pretend_version(world: World, version: str) -> None:
                   f" RETURN '{version}.0'")
 
 
-@scenario(only=RUNNERS, quick=True, any_runtime=True, since="3.0")
+@scenario(only=RUNNERS, quick=True, any_runtime=True)
 def test_an_inbox_before_the_last_release_is_refused(world: World) -> None:
     """The version comes first, so it needs no grant."""
     world.sql('REVOKE ALL ON ALL FUNCTIONS IN SCHEMA "In box" FROM app')
-    for version in ("1.16", "1.9"):
+    for version in ("2.0", "1.9"):
         pretend_version(world, version)
         error = world.create().start().error()
-        require(version in error and "needs 2.0 or later" in error, f"an unclear error: {error}")
+        require(version in error and "needs 3.0 or later" in error, f"an unclear error: {error}")
         expect("ALTER EXTENSION idem_inbox UPDATE" in error, world.edition == "extension")
     error = world.create(relay=True, publish=True).start().error()
-    require("needs 2.0 or later" in error, f"a relay's error is unclear: {error}")
+    require("needs 3.0 or later" in error, f"a relay's error is unclear: {error}")
     error = world.create().call("process", id="a", **CONTENT).error()
-    require("needs 2.0 or later" in error, f"an own loop's error is unclear: {error}")
+    require("needs 3.0 or later" in error, f"an own loop's error is unclear: {error}")
 
 
 @scenario(only=RUNNERS, edition="portable", any_runtime=True)
 def test_the_last_release_and_every_later_version_is_accepted(world: World) -> None:
-    for version in ("2.0", "10.0"):
+    for version in ("3.0", "10.0"):
         pretend_version(world, version)
         world.start().handle(version).wait()
-    expect(world.history(), ["2.0", "10.0"])
+    expect(world.history(), ["3.0", "10.0"])
 
 
 @scenario(only=RUNNERS, any_runtime=True)

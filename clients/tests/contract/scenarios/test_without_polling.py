@@ -20,7 +20,7 @@ def expect_to_stay(read: Callable[[], object], what: str) -> None:
     expect(read(), before, what)
 
 
-@scenario(quick=True, adapters=True, since="3.0")
+@scenario(quick=True, adapters=True)
 def test_stored_work_waits_for_run_due(world: World) -> None:
     def handler(attempt: Callback) -> None:
         if attempt.id == "retried" and attempt.try_number == 1:

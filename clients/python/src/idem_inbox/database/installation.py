@@ -4,7 +4,7 @@ from typing import NamedTuple
 from ..messages.errors import UsageError
 from .interface import Rows
 
-OLDEST = "2.0"
+OLDEST = "3.0"
 
 # The functions that a role needs. One that only consumes needs nothing of the outbox.
 TO_CONSUME = [f"idem_{name}" for name in (

@@ -1,4 +1,0 @@
---
--- The shared SQL can ask whether an effect's attempt is unfinished.
---
--- @create idem_inbox_private._idem_is_unfinished
