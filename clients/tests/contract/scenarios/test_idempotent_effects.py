@@ -140,7 +140,7 @@ def test_a_call_that_a_crash_has_interrupted_is_repeated_after_its_lease(world):
     expect((provider.sent, provider.count_calls("a")), (["a"], 2))
 
 
-@scenario(any_edition=True, any_runtime=True, inbox_)
+@scenario(any_edition=True, any_runtime=True)
 def test_a_failing_email_holds_back_only_its_key_and_outlasts_the_schedule(world):
     world.sql("SELECT idem_set_schedule('orders', '200 ms', '200 ms')")
     provider = Provider({"a.1": [503, "lost", 503, "ok"], "bad.1": [500]})
@@ -229,7 +229,7 @@ def test_a_restore_does_not_restart_the_window(world):
     expect(attempts(world, "state"), {"after": None})
 
 
-@scenario(any_runtime=True, inbox_)
+@scenario(any_runtime=True)
 def test_an_operator_is_needed_only_if_no_repetition_will_come(world):
     retry_for_days(world)
     provider = Provider({"a": [503]})

@@ -32,7 +32,7 @@ def test_without_a_fingerprint_the_body_is_ignored(world):
     expect((world.effects(), world.letters()), (["a"], {}))
 
 
-@scenario(any_runtime=True, inbox_)
+@scenario(any_runtime=True)
 def test_without_a_fingerprint_a_copy_that_fails_is_no_mismatch(world):
     world.sql("SELECT idem_receive('a', 'orders', 'one', after => '1 hour')")
     runner = world.start(Raise(), fingerprint="none")

@@ -12,7 +12,7 @@ def send_mail(attempt: Callback) -> None:
     attempt.send(attempt.id.encode(), destination="email", properties=properties)
 
 
-@scenario(quick=True, any_runtime=True, inbox_)
+@scenario(quick=True, any_runtime=True)
 def test_the_end_of_the_schedule_is_logged_as_an_error(world: World) -> None:
     runner = create(world, send_mail, mailer=Mailer(Raise("later")))
     runner.handle("a").wait()
