@@ -80,7 +80,7 @@ testPool('a connection that knows the inbox still needs a transaction', async (w
   assert.equal(await value('SELECT unsent::int FROM idem_backlog WHERE consumer = $consumer'), 2);
 });
 
-testPool('a connection follows the inbox that a request would find', async (world) => {
+testPool('a connection keeps to the inbox that it has found', async (world) => {
   const database = 'idem_node_requests';
   await world.execute(`DROP DATABASE IF EXISTS ${database} (FORCE)`);
   await world.execute(`CREATE DATABASE ${database}`);
@@ -96,10 +96,8 @@ testPool('a connection follows the inbox that a request would find', async (worl
   await install(client, 'south');
   await sendAndCommit(client, 'web', 'the only one');
   await client.query(installLater);
-  for (const schema of ['north', 'south', 'north']) {
-    await sendAndCommit(client, 'web', 'on the path', { before: `SET LOCAL search_path = ${schema}` });
-    await sendAndCommit(client, 'web', 'named', { schema });
-  }
+  await sendAndCommit(client, 'web', 'the same', { before: 'SET LOCAL search_path = north' });
+  for (const schema of ['north', 'south', 'north']) await sendAndCommit(client, 'web', 'named', { schema });
   assert.deepEqual([await bodiesIn('north'), await bodiesIn('south')], [
-    ['on the path', 'named', 'on the path', 'named'], ['the only one', 'on the path', 'named']]);
+    ['named', 'named'], ['the only one', 'the same', 'named']]);
 });

@@ -6,7 +6,7 @@ import { UsageError } from '../messages/errors.js';
 import type { Database } from './database.js';
 
 /** Reads only the catalog, so it needs no grant. $1 lists the functions that the role must be able to call. */
-export const INBOXES = `SELECT nspname::text AS schema, pg_function_is_visible(p.oid) AS visible,
+export const INBOXES = `SELECT nspname::text AS schema, nspname = ANY (current_schemas(false)) AS "isOnPath",
     e.oid IS NULL AS portable,
     coalesce(extversion, substring(pg_get_functiondef(p.oid) FROM '''([0-9]+[.][0-9]+)')) AS version,
     (SELECT string_agg(DISTINCT f.proname || '()', ', ') FROM pg_proc f
@@ -33,7 +33,7 @@ const OLDEST = '3.0';
 /** A row of INBOXES. */
 export interface Installation {
   schema: string;
-  visible: boolean;
+  isOnPath: boolean;
   portable: boolean;
   version: string | null;
   /** The needed functions that the role may not call. */
@@ -65,17 +65,20 @@ export async function findInbox<Tx>(db: Database<Tx>, needed: string[]): Promise
   return chooseInbox(await db.rows<Installation>(INBOXES, needed), db.options.schema);
 }
 
+/** A guess among several could be the newer, empty inbox, which would process old messages again. */
+export function onlyInbox<Row extends Installation>(candidates: Row[]): Row | undefined {
+  if (candidates.length <= 1) return candidates[0];
+  const names = describe(candidates.map((each) => each.schema).join(', '));
+  throw new UsageError(
+    `there are inboxes in the schemas ${names}. Set the option schema to the one that has your messages.`);
+}
+
 /** Takes the rows of INBOXES. */
 export function chooseInbox<Row extends Installation>(all: Row[], schema: string | undefined): Row {
-  const candidates = schema === undefined ? all : all.filter((each) => each.schema === schema);
-  const found = candidates.length === 1 ? candidates[0] : all.find(({ visible }) => visible);
-  if (candidates.length === 0) {
+  const found = onlyInbox(all.filter((each) => schema === undefined || each.schema === schema));
+  if (!found) {
     const where = schema === undefined ? 'the database' : `the schema "${describe(schema)}"`;
     throw new UsageError(`${where} has no inbox. Run CREATE EXTENSION idem_inbox, or install().`);
-  }
-  if (!found) {
-    const names = describe(all.map((each) => each.schema).join(', '));
-    throw new UsageError(`there are inboxes in the schemas ${names}. Pass the schema option.`);
   }
   requireUsable(found);
   return found;

@@ -4,7 +4,7 @@ import type { Options, Outgoing, Published } from '../types.js';
 export interface RelayOptions<M extends Outgoing = Published> extends Pick<Options<M>, 'publish' | 'logger'> {
   /** The destinations that are performed instead of published. */
   effects?: Record<string, Effect | Effect['perform']> | undefined;
-  /** Where the inbox is. By default it is the one on the search path, or else the only one. */
+  /** Where the inbox is. It is needed only if the database has several. */
   schema?: string | undefined;
   /** How long one try, or one call to the database, may take. Default: 60,000. */
   timeLimitMs?: number | undefined;

@@ -3,7 +3,7 @@
 import { Confirmation, STATUS } from '../database/confirmation.js';
 import { Conflicts } from '../database/conflicts.js';
 import { Database, isDuration } from '../database/database.js';
-import { INBOXES, type Installation, neededFunctions, requireUsable } from '../database/installation.js';
+import { INBOXES, type Installation, neededFunctions, onlyInbox, requireUsable } from '../database/installation.js';
 import { type Work, transactOnLoan } from '../database/lending.js';
 import { Loan } from '../database/loan.js';
 import type { TextRow } from '../database/pg_first_query.js';
@@ -112,7 +112,7 @@ export class InboxDatabase<Tx> extends Database<Tx> {
   private async check(tx: Tx): Promise<Installation> {
     const { schema, publish } = this.options;
     const { rows } = await this.query<Installation>(tx, INBOXES, neededFunctions({ sends: publish != null }));
-    const found = rows.find((each) => schema === undefined ? each.visible : each.schema === schema);
+    const found = onlyInbox(rows.filter((each) => schema === undefined ? each.isOnPath : each.schema === schema));
     if (!found) throw new Error('the inbox was not found. Install the inbox, or pass its schema.');
     requireUsable(found);
     checked.set(this.adapter, (checked.get(this.adapter) ?? new Map<string, Installation>()).set(this.checkName, found));

@@ -21,17 +21,9 @@ const NO_TRANSACTION =
 
 /** Outside a transaction, each statement has another transaction id. */
 const SAME_TRANSACTION = 'pg_current_xact_id()::text = $5::text';
-/** An inbox that was installed later takes over once it is on the search path. */
-const NO_OTHER_INBOX = "coalesce(to_regprocedure('idem_version()') = to_regprocedure($5::text), true)";
 
 function enqueue(prefix: string): string {
   return `SELECT ${prefix}idem_enqueue($1::text, $2::text, $3::bytea, $4::text::jsonb)::text AS id`;
-}
-
-/** Returns undefined if the inbox has to be looked for after all. */
-function sendToKnown(run: Run, prefix: string, schema: string | undefined): Promise<string | undefined> {
-  if (schema !== undefined) return run(enqueue(prefix));
-  return run(`${enqueue(prefix)} WHERE ${NO_OTHER_INBOX}`, `${prefix}idem_version()`);
 }
 
 async function sendToFound(
@@ -41,8 +33,7 @@ async function sendToFound(
   const prefix = prefixOf(inbox.schema);
   const id = await run(`${enqueue(prefix)} WHERE ${SAME_TRANSACTION}`, xid);
   if (id === undefined) throw new UsageError(NO_TRANSACTION);
-  // Among several inboxes, each request's search path decides.
-  if (schema !== undefined || inboxes.length === 1) known?.set(schema, prefix);
+  known?.set(schema, prefix);
   return id;
 }
 
@@ -71,11 +62,9 @@ export function sendWith<Tx>(
     const prefix = known?.get(options.schema);
     if (known && prefix) {
       known.delete(options.schema); // in case it fails
-      const id = await sendToKnown(run, prefix, options.schema);
-      if (id !== undefined) {
-        known.set(options.schema, prefix);
-        return id;
-      }
+      const id = await run(enqueue(prefix)) as string;
+      known.set(options.schema, prefix);
+      return id;
     }
     return sendToFound(run, (await query(tx, LOCATE, [[]])).rows as Located[], options.schema, known);
   };

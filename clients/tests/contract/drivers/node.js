@@ -217,7 +217,7 @@ const ownLoop = (consumer, options) =>
   new Inbox(library.adapter, consumer, { schema: settings.schema ?? 'In box', logger: settings.logger, pauseMs: 1, ...options });
 
 async function processInOwnLoop(request) {
-  const inbox = ownLoop(runner.consumer, { publish: settings.publish });
+  const inbox = ownLoop(runner.consumer, { publish: settings.publish, ...request.on_path && { schema: undefined } });
   const { verdict } = await inbox.process(readMessage(request)[0], (tx, message) =>
     obey('try', tx, { ...message, send: (...outgoing) => inbox.send(tx, message, ...outgoing) }));
   return verdict;

@@ -18,21 +18,6 @@ def test_a_small_pool_has_fewer_slots(world):
     expect(runner.slots(), 2 if world.runner_name == "dotnet" else 3)
 
 
-@scenario(edition="portable")
-def test_the_inbox_is_found_by_option_or_search_path(world):
-    world.sql("CREATE SCHEMA second; SET search_path = second")
-    world.sql((world.server.directory / "install.sql").read_text())
-    world.sql("SELECT idem_grant('app', 'consumer'); RESET search_path")
-    require("schema" in world.create().start().error().lower(), "the error does not help")
-    require("third" in world.create(schema="third").start().error(), "the error does not help")
-
-    world.sql("ALTER ROLE app SET search_path = public, second")
-    world.start().handle("by path").wait()
-    world.start(schema="In box").handle("by option").wait()
-    expect(world.column("SELECT message_id::text FROM second.idem_inbox"), ["by path"])
-    expect(world.column("SELECT message_id::text FROM idem_inbox"), ["by option"])
-
-
 @scenario(edition="extension")
 def test_an_old_or_missing_inbox_is_refused(world):
     world.sql("DROP EXTENSION idem_inbox CASCADE")

@@ -18,7 +18,7 @@ TO_SEND = [*TO_CONSUME, *(f"idem_{name}" for name in (
 # Takes the needed functions. It calls none of the inbox's, so it works on any release and for any
 # role. In the extension, idem_version() would name the library rather than the SQL objects.
 INBOXES = """
-    SELECT n.nspname::text, pg_function_is_visible(p.oid), e.oid IS NULL,
+    SELECT n.nspname::text, n.nspname = ANY (current_schemas(false)), e.oid IS NULL,
            coalesce(e.extversion, substring(pg_get_functiondef(p.oid) FROM '''([0-9]+[.][0-9]+)')),
            (SELECT string_agg(DISTINCT f.proname || '()', ', ') FROM pg_proc f
             WHERE f.pronamespace = n.oid AND f.proname = ANY (%s::text[]::name[])
@@ -32,7 +32,7 @@ class Installation(NamedTuple):
     """A row of INBOXES."""
 
     schema: str
-    is_visible: bool
+    is_on_path: bool
     is_portable: bool
     version: str | None
     forbidden: str | None
@@ -59,23 +59,24 @@ def _numbers(version: str) -> list[int]:
 
 
 def named_inbox(rows: Rows, schema: str | None) -> Installation | None:
-    """Returns the one in that schema or, without a schema, on the search path."""
-    for inbox in map(Installation._make, rows):
-        if inbox.is_visible if schema is None else inbox.schema == schema:
-            return inbox
-    return None
+    """Returns the one in that schema or, without a schema, the only one on the search path."""
+    return _only([each for each in map(Installation._make, rows)
+                  if (each.is_on_path if schema is None else each.schema == schema)])
 
 
 def choose_inbox(rows: Rows, schema: str | None) -> Installation:
-    """Also accepts the only inbox, unless a schema is given. Refuses one that is too old."""
-    inbox = named_inbox(rows, schema)
+    """Returns the one in that schema, or else the database's only one. Refuses an old one."""
+    inbox = _only([each for each in map(Installation._make, rows) if schema in (None, each.schema)])
     if inbox is None:
-        if schema is not None or not rows:
-            where = "the database" if schema is None else f"schema {schema!a}"
-            raise UsageError(f"{where} has no inbox; run CREATE EXTENSION idem_inbox or install()")
-        if len(rows) > 1:
-            raise UsageError(f"there are inboxes in the schemas {sorted(row[0] for row in rows)!a},"
-                             " and none is on the search path; pass schema=...")
-        inbox = Installation._make(rows[0])
+        where = "the database" if schema is None else f"schema {schema!a}"
+        raise UsageError(f"{where} has no inbox; run CREATE EXTENSION idem_inbox or install()")
     inbox.require_version()
     return inbox
+
+
+def _only(inboxes: list[Installation]) -> Installation | None:
+    """A guess could be the newer, empty inbox, which would process old messages again."""
+    if len(inboxes) > 1:
+        raise UsageError(f"there are inboxes in the schemas {sorted(i.schema for i in inboxes)!a};"
+                         " set the option schema to the one that has your messages")
+    return inboxes[0] if inboxes else None

@@ -35,8 +35,8 @@ class Base(ABC, Generic[Db, Tx]):
         observe: Callable[[Call], AbstractContextManager[object]] | None = None,
     ) -> None:
         """
-        schema: where the inbox is installed; None uses the search path, and unlike a runner does
-            not look in other schemas.
+        schema: where the inbox is installed; None uses the only one on the search path, and
+            unlike a runner does not look in other schemas.
         fingerprint: how to compare the bodies of two messages with the same id.
         attempts: how often a message may fail before it is dead; by default 3. Unless it is given,
             a position's ordinary errors first count as transient, since it is never retried later.

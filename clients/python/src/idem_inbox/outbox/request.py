@@ -16,10 +16,6 @@ Query = Callable[..., Awaitable[Rows]]
 NO_TRANSACTION = "send() needs an open transaction, so that the message commits with your changes"
 MOST_KNOWN = 1000
 
-# An inbox that was installed later takes over once it is on the search path.
-NO_OTHER_INBOX = (" WHERE coalesce(to_regprocedure('idem_version()') = to_regprocedure(%s::text),"
-                  " true)")
-
 # The prefix of each inbox that has been found, by its database and the option schema.
 _known: dict[tuple[Hashable, str | None], str] = {}
 
@@ -32,26 +28,16 @@ async def send(query: Query, database: Hashable, sender: str, destination: str, 
     note = stored_form.to_checked_note(destination, properties)
     if stored_form.ID_NAME in note:
         raise UsageError("the property id_name needs an incoming message, so use it in a handler")
-    message = (destination, bytes_of(body), encode_outgoing(headers, note))
-    if known := _known.get((database, schema)):
-        try:
-            if rows := await _enqueue(query, known, schema is None, sender, *message):
-                return str(rows[0][0])
-        except Exception:
-            _known.pop((database, schema), None)
-            raise
-
-    inboxes = await query(INBOXES, [])
-    found = choose_inbox(inboxes, schema).schema
-    [[new_id]] = await _enqueue(query, prefix(found), False, sender, *message)
-    # Among several inboxes, each request's search path decides.
-    if (schema is not None or len(inboxes) == 1) and len(_known) < MOST_KNOWN:
-        _known[database, schema] = prefix(found)
+    message = (sender, destination, bytes_of(body), encode_outgoing(headers, note))
+    if (inbox := _known.get((database, schema))) is None:
+        inbox = prefix(choose_inbox(await query(INBOXES, []), schema).schema)
+        if len(_known) < MOST_KNOWN:
+            _known[database, schema] = inbox
+    try:
+        [[new_id]] = await query(
+            f"SELECT {inbox}idem_enqueue(%s::text, %s::text, %s::bytea, %s::text::jsonb)::text",
+            *message)
+    except Exception:
+        _known.pop((database, schema), None)  # it may have been dropped
+        raise
     return str(new_id)
-
-
-async def _enqueue(query: Query, inbox: str, checks_path: bool, *values: object) -> Rows:
-    sql = f"SELECT {inbox}idem_enqueue(%s::text, %s::text, %s::bytea, %s::text::jsonb)::text"
-    if checks_path:
-        return await query(sql + NO_OTHER_INBOX, *values, f"{inbox}idem_version()")
-    return await query(sql, *values)

@@ -115,7 +115,8 @@ class Driver:
                 async with transaction(sys.argv[1], self.database) as own:
                     await self.obey("transaction", {"call": request["call"]}, own)
             case "process":
-                async with self.own_loop(publish=self.publish) as self.sender:
+                on_path = {"schema": None} if request.get("on_path") else {}
+                async with self.own_loop(publish=self.publish, **on_path) as self.sender:
                     result = await self.sender.process(protocol.message_of(request), self.handler)
                     return result.verdict
             case "sweep":
@@ -155,7 +156,7 @@ class Driver:
 
     @asynccontextmanager
     async def own_loop(self, **options):
-        options |= {"schema": self.schema or protocol.SCHEMA, "pause": 0}
+        options = {"schema": self.schema or protocol.SCHEMA, "pause": 0} | options
         if self.database:
             yield self.module.AsyncInbox(self.database, self.consumer, **options)
         else:

@@ -119,7 +119,8 @@ class Driver:
                 with transaction(sys.argv[1], self.database) as own:
                     self.obey("transaction", {"call": request["call"]}, own)
             case "process":
-                with self.own_loop(publish=self.publish) as self.sender:
+                on_path = {"schema": None} if request.get("on_path") else {}
+                with self.own_loop(publish=self.publish, **on_path) as self.sender:
                     return self.sender.process(protocol.message_of(request), self.handler).verdict
             case "sweep":
                 with self.own_loop(publish=partial(self.on_outgoing, "publish")) as inbox:
@@ -159,7 +160,7 @@ class Driver:
 
     @contextmanager
     def own_loop(self, **options):
-        options |= {"schema": self.schema or protocol.SCHEMA, "pause": 0}
+        options = {"schema": self.schema or protocol.SCHEMA, "pause": 0} | options
         if self.database:
             yield self.module.Inbox(self.database, self.consumer, **options)
         else:
