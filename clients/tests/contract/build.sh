@@ -10,8 +10,6 @@ declare -A sources=(
     [dotnet]="clients/dotnet/Directory.Build.props clients/dotnet/IdemInbox
               clients/dotnet/IdemInbox.EntityFrameworkCore portable/idem_inbox.sql clients/prelude.sql"
 )
-# The tree of 2.0 has these in other folders.
-declare -A moved=([extension]=update [dotnet]=portable/prelude.sql)
 
 node_modules="$node_client_tools $(node_dependencies 'kysely|drizzle-orm|@prisma/.*')"
 
@@ -29,12 +27,8 @@ archive()
 # archives_of PART COMMIT
 archives_of()
 {
-    local paths=${sources[$1]}
-
     # shellcheck disable=SC2086
-    [ -z "$2" ] || paths=$(git -C "$top" ls-tree --name-only "$2" $paths ${moved[$1]:-}) || return
-    # shellcheck disable=SC2086
-    archive "$2" $paths || return
+    archive "$2" ${sources[$1]} || return
     [ "$1" != dotnet ] || archive "" clients/tests/contract/drivers/dotnet
 }
 

@@ -14,8 +14,6 @@ jit = off
 shared_buffers = 16MB
 wal_keep_size = 64MB
 """
-GUARD_OF_1_16 = {"extension": "ALTER DATABASE postgres SET idem_inbox.require_finish = on",
-                 "portable": "UPDATE idem_setting SET require_finish = true"}
 
 
 def copy_template(edition, directory):
@@ -40,8 +38,6 @@ def make_template(edition, build):
     server.start()
     server.rows('CREATE SCHEMA "In box"')
     server.rows(installation)
-    if server.value("SELECT idem_version()").startswith("1."):
-        server.rows(GUARD_OF_1_16[edition])
     server.rows((Path(__file__).parents[1] / "schema.sql").read_text())
     for name in ("template0", "template1"):
         server.rows(f"ALTER DATABASE {name} IS_TEMPLATE false")

@@ -45,21 +45,6 @@ def crash_while_mailing(world, names):
     eventually(world.backends, [])
 
 
-@scenario(quick=True, any_runtime=True)
-def test_an_effect_and_what_follows_it_arrive_without_help(world):
-    """The packages of 2.0 get no effects in their slots, and leave them to their dispatcher."""
-    def handler(attempt):
-        attempt.send(b"receipt", destination="email")
-        attempt.send(b"event")
-
-    mailer = Mailer()
-    runner = world.start(handler, mailer=mailer, publish=True)
-    runner.handle("a").wait()
-    world.age("2 minutes")
-    eventually(lambda: world.backlog("unsent"), 0)
-    expect((mailer.called(), [each.text for each in runner.published]), (["receipt"], ["event"]))
-
-
 @scenario(quick=True, adapters=True)
 def test_an_effect_runs_once_after_the_commit(world):
     conflicts = ["CALL fail('40001')"]

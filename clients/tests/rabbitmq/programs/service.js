@@ -27,7 +27,7 @@ const handlerOf = (queue) => async (tx, { id, body, headers, properties, key, se
 };
 
 function watched(target) {
-  setInterval(() => console.log(target.status().state, target.outboxMetrics?.().dropped ?? 0), 200).unref();
+  setInterval(() => console.log(target.status().state, target.outboxMetrics().dropped), 200).unref();
   return target;
 }
 
