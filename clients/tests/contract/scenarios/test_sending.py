@@ -49,6 +49,28 @@ def test_a_duplicate_publishes_what_is_still_unsent(world):
     expect((bodies(runner), runner.tried()), ([b"copy", b"redelivery"], []))
 
 
+@scenario(quick=True, any_edition=True, since="3.1")
+def test_racing_copies_publish_each_message_once(world):
+    handling, publishing = Gate(), Gate()
+
+    def handler(attempt):
+        attempt.send(b"first")
+        attempt.send(b"second")
+        handling(attempt)
+
+    runner = world.start(handler, publish=publishing, publish_timeout=600)
+    copies = [runner.handle("a") for _ in range(4)]
+    eventually(lambda: len(world.backends("wait_event = 'transactionid'")), 3)
+    handling.open()
+    publishing.wait_for()
+    # The copy that has committed may be waiting for a duplicate that was quicker.
+    wait_until(lambda: sum(copy.ended.is_set() for copy in copies) >= 2)
+    finish([runner.handle("a"), runner.handle("a", redelivered=True)])
+    publishing.open()
+    finish(copies)
+    expect((bodies(runner), world.backlog("unsent")), ([b"first", b"second"], 0))
+
+
 @scenario(quick=True)
 def test_a_publish_that_fails_or_hangs_is_left_to_the_sweeper(world):
     def publish(outgoing):

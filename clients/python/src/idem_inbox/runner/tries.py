@@ -99,7 +99,7 @@ class Tries:
         if done.job.has_sent_keyed:
             self._outbox.wake_dispatcher()
         if done.job.has_sent or done.outcome == "duplicate":
-            publish = partial(self.publish_sent, envelope)
+            publish = partial(self.publish_sent, envelope, done.outcome == "duplicate")
             await (in_turn(publish) if in_turn else publish())
         if done.outcome == "claimed" and done.value is None and not done.late:
             return ACKS["claimed"]  # a frozen dataclass is slow to build
@@ -108,8 +108,8 @@ class Tries:
             self._log.report(Event.CALLBACK_FAILED, late, envelope.message)
         return Result("ack", done.outcome, late, value=done.value)
 
-    async def publish_sent(self, envelope: Envelope) -> None:
-        await self._outbox.deliver_sent(envelope.message, envelope.is_letter)
+    async def publish_sent(self, envelope: Envelope, is_duplicate: bool = True) -> None:
+        await self._outbox.deliver_sent(envelope.message, envelope.is_letter, is_duplicate)
 
     async def _commit(self, envelope: Envelope,
                       sql: Statements) -> tuple[Progress, Exception | None]:
