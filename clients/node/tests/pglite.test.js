@@ -96,7 +96,7 @@ test('a missing grant is logged with its remedy', async (t) => {
   const logged = [];
   const logger = { warn: (text) => logged.push(text), error: assert.fail };
   await new Inbox(fromPGlite(db), 'c', { logger, pauseMs: 0 }).process({ id: 'a' }, assert.fail);
-  assert.match(logged.pop(), /permission denied for .*idem_claim\(\).*idem_grant/);
+  assert.match(logged.pop(), /permission denied.*idem_grant.*idem_claim\(\)/);
 });
 
 test('a relay performs the effect that a request has sent', async (t) => {

@@ -36,10 +36,10 @@ def test_no_message_is_claimed_until_the_role_has_its_grants(inbox_database):
     with psycopg.connect(dbname=inbox_database.info.dbname, user="app") as connection:
         inboxes = [Inbox(connection, "c", pause=0, publish=each) for each in (None, nothing)]
         results = [inbox.process(Message("a"), nothing) for inbox in inboxes]
-        assert [(each.verdict, str(each.error).partition(". Call idem_grant(")[0])
+        assert [(each.verdict, str(each.error).partition("cannot execute ")[2])
                 for each in results] == [
-            ("retry", "permission denied for idem_fail()"),
-            ("retry", "permission denied for idem_fail(), idem_unsent_lease()")]
+            ("retry", "idem_fail()."), ("retry", "idem_fail(), idem_unsent_lease().")]
+        assert str(results[0].error).startswith("permission denied. Call idem_grant(")
         inbox_database.execute("SELECT idem_grant('app', 'consumer')")
         assert [inbox.process(Message("a"), nothing).outcome for inbox in inboxes] == [
             "claimed", "duplicate"]

@@ -53,7 +53,10 @@ export function requireUsable({ version, portable, forbidden }: Installation): v
     throw new UsageError(`the inbox is of version ${String(version)}, but this package needs ${OLDEST} or later. ` +
       `Run ${portable ? 'install()' : 'ALTER EXTENSION idem_inbox UPDATE'}.`);
   }
-  if (forbidden) throw new Error(`permission denied for ${forbidden}. Call idem_grant(role, 'application').`);
+  if (forbidden) {
+    throw new Error(
+      `permission denied. Call idem_grant(role, 'application'), because this role cannot execute ${forbidden}.`);
+  }
 }
 
 /** Throws UsageError for what waiting cannot fix. */

@@ -74,12 +74,11 @@ export class Finders {
     }));
   }
 
-  /** For a letter that was parked without an id. Returns undefined if it still has none. */
-  identify(bytes: Buffer, headers: string | null): Task | undefined {
+  /** For a letter that was parked without an id. It may still have none. */
+  identify(bytes: Buffer, headers: string | null): Task {
     const { ownId, key, properties } = notesOf(headers);
-    const task = this.taskOf(
+    return this.taskOf(
       { id: ownId, ...decodeIncoming(bytes, headers) }, { key, properties: propertiesFromNote(properties) });
-    return isValidName(textOfId(task.message.id)) ? task : undefined;
   }
 
   private withFoundId(task: Task): Task {

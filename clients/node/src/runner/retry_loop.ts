@@ -7,6 +7,7 @@ import { describe } from '../messages/error_text.js';
 import { RunnerStopped } from '../messages/errors.js';
 import { LogEvent } from '../messages/events.js';
 import { notesOf } from '../messages/headers.js';
+import { isValidName, textOfId } from '../messages/values.js';
 import { unsampled } from '../messages/tracing.js';
 import type { CatchUp } from '../order/catch_up.js';
 import type { Pacing } from '../order/pacing.js';
@@ -196,12 +197,14 @@ export class RetryLoop<Tx> implements Loop {
   private async storeUnderRealId(substitute: Taken): Promise<Result | undefined> {
     const { letters, finders, tries, service } = this.parts;
     const { id, body, headers } = substitute;
-    const task = body && finders.identify(Buffer.from(body), headers);
+    const found = body && finders.identify(Buffer.from(body), headers);
+    const task = isValidName(textOfId(found?.message.id)) ? found : null;
     if (task?.defect) {
       await tries.run(task);
     } else if (!task || await service.throughOutages(() => letters.receive(task)) === 'refused') {
       await letters.parkAgain(substitute);
-      service.log.write(LogEvent.ParkedWithoutId, { id });
+      if (found?.defect) service.log.write(LogEvent.Parked, { id, error: found.defect });
+      else service.log.write(LogEvent.ParkedWithoutId, { id });
       return undefined;
     }
     await letters.settle(id);

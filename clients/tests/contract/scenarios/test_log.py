@@ -172,3 +172,24 @@ def test_a_keyed_send_is_no_mistake_with_a_publisher_or_without_effects(world, h
     runner.handle("a", b"event").wait()
     runner.stop().wait()
     expect(runner.warnings(), [])
+
+
+@scenario(any_edition=True, any_runtime=True, since="3.1")
+def test_the_remedy_comes_before_the_functions_that_a_role_lacks(world):
+    world.sql('REVOKE ALL ON ALL FUNCTIONS IN SCHEMA "In box" FROM app')
+    runner = world.create(publish=True)
+    runner.start()
+    wait_until(lambda: runner.logged("idem_claim()"))
+    _, line = runner.logged("idem_claim()")[0]
+    expect("idem_grant(" in line.partition("idem_claim()")[0], True)
+
+
+@scenario(any_edition=True, any_runtime=True, since="3.1")
+def test_a_failure_of_find_id_is_not_logged_as_a_missing_id(world):
+    runner = world.start(find_id="id")
+    runner.handle("own", headers={"id": "throw"}).wait()
+    expect_words(runner, ["parked"], "substitute:")
+    world.operate("SELECT idem_replay('orders')")
+    wait_until(lambda: list(world.letters("state = 'parked' AND failures > 1").values()) == [True])
+    runner.stop().wait()
+    expect(runner.logged("has no id"), [])

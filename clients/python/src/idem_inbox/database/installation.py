@@ -49,9 +49,9 @@ class Installation(NamedTuple):
     def require_grants(self) -> None:
         """Raises no UsageError, because a deployment may grant them a moment later."""
         if self.forbidden:
-            raise PermissionError(f"permission denied for {self.forbidden}."
-                                  " Call idem_grant(role, 'application')."
-                                  " On Citus, connect to the coordinator.")
+            raise PermissionError("permission denied. Call idem_grant(role, 'application'), or on"
+                                  " Citus connect to the coordinator, because this role cannot"
+                                  f" execute {self.forbidden}.")
 
 
 def _numbers(version: str) -> list[int]:

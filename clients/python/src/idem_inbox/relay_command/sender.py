@@ -17,7 +17,7 @@ class StrictLifecycle(RelayLifecycle):
         transactions, sender = self._transactions, self.consumer
         inbox = await startup.find_inbox(transactions, sender, TO_SEND)
         if inbox.forbidden:
-            raise UsageError(f"permission denied for {inbox.forbidden}; {REMEDY}")
+            raise UsageError(f"permission denied; {REMEDY}. It cannot execute {inbox.forbidden}.")
         try:
             [[age]] = await transactions.statement(sender.sql.unsent_age, sender.name)
         except Exception as error:
