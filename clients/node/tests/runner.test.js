@@ -3,7 +3,7 @@
 
 const assert = require('node:assert/strict');
 const { createHash } = require('node:crypto');
-const { UnstorableMessage, UsageError } = require('idem-inbox');
+const { InvalidMessage, UnstorableMessage, UsageError } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
 const {
   ADAPTERS, never, newPool, nothing, testDrivers, testPool, throwing, until,
@@ -233,6 +233,21 @@ testPool('observe sees each try, and cannot lose a message', async (world) => {
     .handle({ id: 'b' });
   assert.equal(seen[2], 'ran');
   assert.match(logged.at(-1), /^error .*observe failed \(Error: broken/);
+});
+
+testPool('a result tells a parked message from a retry', async ({ inbox, runner, listed }) => {
+  const states = {};
+  const observe = async (call, run) => { await run(); states[call.messages[0].id] = call.results[0].state; };
+  const handler = (_, { id }) => { throw id.endsWith('invalid') ? new InvalidMessage() : new Error(); };
+  const consumer = runner(handler, { observe, polling: false });
+  for (const id of ['failed', 'invalid']) {
+    await consumer.handle({ id, body: '' });
+    await inbox({ observe }).process({ id: `loop ${id}`, body: '' }, handler);
+  }
+  assert.deepEqual(states,
+    { failed: 'retrying', invalid: 'parked', 'loop failed': 'retrying', 'loop invalid': 'parked' });
+  assert.deepEqual(await listed(), states);
+  assert.equal((await inbox({ storeDead: false }).process({ id: 'not stored' }, handler)).state, undefined);
 });
 
 testPool('only so many causes are logged', ({ runner, logged }) => {

@@ -154,3 +154,17 @@ def test_the_opentelemetry_example(connection, world):
     assert {each.attributes["idem_inbox.outcome"]: each.value
             for each in points["idem_inbox.messages"]} == {"Claimed": 1, "Duplicate": 1, "Error": 1}
     assert [each.count for each in points["idem_inbox.process.duration"]] == [2]
+
+
+def test_a_result_tells_a_parked_message_from_a_retry(connection, world):
+    inbox = Inbox(connection, world.consumer, schema=SCHEMA, attempts=1)
+    results = [inbox.process(Message("failed", "x"), raising(KeyError())),
+               inbox.process(Message("invalid", "x"), raising(InvalidMessage())),
+               inbox.process(Message("fine", "x"), nothing),
+               inbox.process(Message("fine", "other"), nothing),
+               inbox.act(Message("acted", "x"), raising(InvalidMessage())),
+               Inbox(connection, world.consumer, schema=SCHEMA, store_dead=False).process(
+                   Message("not stored", "x"), raising(InvalidMessage()))]
+    assert [each.state for each in results] == [
+        "retrying", "parked", None, "parked", "parked", None]
+    assert [world.letters()[name][0] for name in ("failed", "invalid")] == [True, False]

@@ -126,6 +126,22 @@ def test_a_failing_hook_changes_nothing(rig, world):
     assert sorted(calls) == [("process", "dead"), ("receive", "ack"), ("retry", "dead")]
 
 
+@pytest.mark.parametrize("rig", list(RIGS)[:1], indirect=True)
+def test_the_hook_can_tell_a_retry_from_the_end_of_the_schedule(rig, world):
+    states = []
+
+    @contextlib.contextmanager
+    def observe(call):
+        yield
+        states.append(call.results[0].state)
+
+    world.execute("SELECT idem_set_schedule($consumer, '10 ms', '20 ms', '200 ms')")
+    rig.start(world.consumer, raising(KeyError()), observe=observe)
+    rig.handle(Message("a"))
+    wait_until(lambda: "parked" in states and "retrying" in states)
+    assert states.count("parked") == 1 and world.letters()["a"][0] is False
+
+
 @pytest.mark.parametrize("rig", [name for name in RIGS if "asyncpg" not in name], indirect=True)
 def test_the_round_trips_of_a_healthy_message(rig, world, monkeypatch):
     """The claim, the work, idem_finish() and COMMIT.

@@ -11,6 +11,7 @@ const MAX_DESTINATIONS = 1000;
 
 export class Tally {
   oldestUnsentSeconds: number | null = null;
+  parked = 0;
   private readonly publishing: Counts = { succeeded: 0, failed: 0 };
   private readonly effects: Map<string, Counts>;
   /** By destination: the time lost since its last success, and when its last call ended. */
@@ -41,8 +42,8 @@ export class Tally {
   }
 
   metrics(dropped: number): OutboxMetrics {
-    const { publishing, oldestUnsentSeconds } = this;
-    return structuredClone({ publishing, effects: Object.fromEntries(this.effects), dropped, oldestUnsentSeconds });
+    const { publishing, oldestUnsentSeconds, parked } = this;
+    return structuredClone({ publishing, effects: Object.fromEntries(this.effects), dropped, oldestUnsentSeconds, parked });
   }
 
   private recentLoss(destination: string): { lostMs: number; sinceMs: number } {

@@ -39,4 +39,6 @@ export interface OutboxMetrics {
   dropped: number;
   /** For all processes, as of a few seconds ago. Null until then. */
   oldestUnsentSeconds: number | null;
+  /** How many of the failed publishes and effects were parked, and so are not tried again. */
+  parked: number;
 }

@@ -5,7 +5,7 @@ import { reasonOf } from '../messages/error_text.js';
 import { NO_COMMIT, TransactionEnded, UsageError, classify } from '../messages/errors.js';
 import { encodeIncoming } from '../messages/headers.js';
 import { checkPayload, isTooLargeToRetry } from '../messages/sizes.js';
-import { bytesOf, contentOf, isPosition, keyOf } from '../messages/values.js';
+import { bytesOf, contentOf, dead, isPosition, keyOf } from '../messages/values.js';
 import type { Fingerprint, Message, Position, Result } from '../types.js';
 import type { InboxDatabase } from './inbox_database.js';
 import { retry } from './verdicts.js';
@@ -23,6 +23,8 @@ export async function deadLetter<Tx>(
 ): Promise<Result> {
   const reason = error ? reasonOf(error) : 'mismatch';
   const body = bytesOf(message.body);
+  const mayRetry = classify(error) !== 'invalid';
+  let state: Result['state'] = 'parked';
   async function asSubstitute(id: unknown): Promise<void> {
     await storeAsSubstitute(db, id, reason, body);
     // The id is known because the handler committed.
@@ -34,9 +36,12 @@ export async function deadLetter<Tx>(
         String(message.position), message.after?.toString() ?? null) ?? '';
       if (outcome === 'duplicate') await asSubstitute(keyOf(message));
       else if (outcome !== 'claimed') return { verdict: 'retry', outcome };
-    } else if (db.options.storeDead !== false) {
+    } else if (db.options.storeDead === false) {
+      state = undefined;
+    } else {
       const stored = !claim || isTooLargeToRetry(body) ? undefined
-        : await storeWhole(db, message, reason, claim.fingerprint, classify(error) !== 'invalid');
+        : await storeWhole(db, message, reason, claim.fingerprint, mayRetry);
+      if (stored && error && mayRetry) state = 'retrying';
       if (stored === undefined) {
         checkPayload(body);
         if (!error) await db.call(db.sql.dead, keyOf(message), reason, body);
@@ -50,7 +55,7 @@ export async function deadLetter<Tx>(
   } catch (storingError) {
     return retry(storingError);
   }
-  return error ? { verdict: 'dead', error } : { verdict: 'dead', outcome: 'mismatch' };
+  return dead(error, state);
 }
 
 /** Returns false if the id has been processed, and undefined if idem_fail() cannot take the message. */

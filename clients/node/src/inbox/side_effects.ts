@@ -8,7 +8,7 @@ import {
   InvalidMessage, RetryLater, UsageError, asError, classify, requireFunction, throwIfNoVerdict,
 } from '../messages/errors.js';
 import { ValueReturned, requireNothing } from '../messages/returned.js';
-import { bytesOf, contentOf, keyOf, withFingerprint, withValue } from '../messages/values.js';
+import { bytesOf, contentOf, dead, keyOf, withFingerprint, withValue } from '../messages/values.js';
 import { trackSending } from '../outbox/send.js';
 import type { RunningHandler } from '../runner/running_handlers.js';
 import { repeating } from '../timers.js';
@@ -115,7 +115,7 @@ export async function act<Tx, M extends Message, T>(
     } else if (error instanceof InvalidMessage && !(error instanceof ValueReturned)) { // otherwise a replay must reconcile first
       await db.call(db.sql.abandon, key, attempt);
     }
-    return { verdict: 'dead', error };
+    return dead(error, db.options.storeDead === false ? undefined : 'parked');
   }
 
   const isCompleted = (prefix: string) => `(SELECT state = 'completed'

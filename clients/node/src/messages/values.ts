@@ -88,3 +88,9 @@ export function sharesClaim(first: Message | Position, second: Message | Positio
 export function withValue(result: Result, value: unknown): Result {
   return Object.defineProperty(result, 'value', { value, writable: true });
 }
+
+/** Without an error, the message is a mismatch. Without a state, it has not been stored. */
+export function dead(error: Error | undefined, state: Result['state']): Result {
+  const result: Result = error ? { verdict: 'dead', error } : { verdict: 'dead', outcome: 'mismatch' };
+  return Object.defineProperty(result, 'state', { value: state, writable: true });
+}

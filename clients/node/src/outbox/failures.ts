@@ -2,6 +2,7 @@
 
 import { interval } from '../database/statements.js';
 import type { Definition } from '../destinations/effect_definitions.js';
+import type { Tally } from '../destinations/tally.js';
 import { EffectInProgress, EffectThrew, EffectUnsettled } from '../effects/unknown_outcomes.js';
 import { reasonOf } from '../messages/error_text.js';
 import { delayInLoop } from '../messages/errors.js';
@@ -52,4 +53,10 @@ export function logFailure({ log, effects }: Reporter, { key, destination }: Uns
   if (error instanceof EffectInProgress || isInvalid(verdictOf(error))) return;
   const hasWindow = effects.get(destination)?.effect.idempotencyWindowMs != null;
   log.write(hasWindow ? LogEvent.EffectLeft : LogEvent.OutgoingLeft, { id: key, error });
+}
+
+/** Once the database has parked it. */
+export function noteParking({ log, tally }: { log: RunnerLog; tally: Tally }, id: string, error: Error): void {
+  tally.parked++;
+  log.write(LogEvent.OutgoingParked, { id, error });
 }

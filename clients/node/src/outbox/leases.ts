@@ -3,8 +3,7 @@
 import type { Database } from '../database/database.js';
 import { interval } from '../database/statements.js';
 import type { Service } from '../hosting/service.js';
-import { LogEvent } from '../messages/events.js';
-import type { Failure, Reported } from './failures.js';
+import { type Failure, type Reported, noteParking } from './failures.js';
 import type { Unsent } from './outgoing.js';
 
 export const LEASE_MS = 15_000;
@@ -74,7 +73,7 @@ export class LeaseStore<Tx> {
 
   /** Records the outcomes, renews the leases that are to be kept, and returns the new ones. */
   async exchange(outcomes: Outcomes, held: Iterable<Lease>, takes: Take[]): Promise<Lease[]> {
-    const { log, shutdown, transactions } = this.service;
+    const { shutdown, transactions } = this.service;
     const now = performance.now();
     const aging = [...held].filter(
       ({ startBy }) => startBy !== LOST && startBy - START_WITHIN_MS < now - RENEW_EVERY_MS);
@@ -88,7 +87,7 @@ export class LeaseStore<Tx> {
       return { parked: recorded, kept: await this.renew(tx, aging), taken: await this.take(tx, takes) };
     });
     for (const { report, key, error } of outcomes.failed) {
-      if (parked.has(report.id)) log.write(LogEvent.OutgoingParked, { id: key, error });
+      if (parked.has(report.id)) noteParking(this.service, key, error);
     }
     for (const lease of aging) lease.startBy = kept.has(lease.id) ? now + START_WITHIN_MS : LOST;
     for (const lease of taken) lease.startBy = now + START_WITHIN_MS;

@@ -5,7 +5,7 @@ import { reasonOf } from '../messages/error_text.js';
 import { InvalidMessage, UnstorableMessage, asError, classify, sqlstate } from '../messages/errors.js';
 import { LogEvent } from '../messages/events.js';
 import { inSpan } from '../messages/tracing.js';
-import { nameOf, withFingerprint, withValue } from '../messages/values.js';
+import { dead, nameOf, withFingerprint, withValue } from '../messages/values.js';
 import { Lanes } from '../order/lanes.js';
 import type { HandlerOutbox } from '../outbox/handler_outbox.js';
 import { stillStored } from '../outbox/handler_sender.js';
@@ -118,10 +118,12 @@ export class Tries<Tx> {
     const id = fate === 'parked without id' ? substituteId : nameOf(task.message);
     if (!error) {
       log.write(LogEvent.Mismatch, { id });
-      return { verdict: 'dead', outcome: 'mismatch' };
+      return dead(undefined, 'parked');
     }
-    log.write(FAILURE_EVENTS[fate], { id, error });
-    return fate === 'processed' ? this.publish(task, resultOf(fate)) : { verdict: 'dead', error };
+    // If findId has failed, the message may well have an id.
+    log.write(task.defect && fate === 'parked without id' ? LogEvent.Parked : FAILURE_EVENTS[fate], { id, error });
+    if (fate === 'processed') return this.publish(task, resultOf(fate));
+    return dead(error, fate === 'scheduled' ? 'retrying' : 'parked');
   }
 
   private async store(task: Task, substituteId: string, error?: Error): Promise<Fate> {

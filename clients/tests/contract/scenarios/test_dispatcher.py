@@ -307,7 +307,6 @@ def test_results_and_the_oldest_age_are_measured(world):
     finish(map(runner.handle, ["out", "out bad", "email", "email bad", "email bad too"]))
     world.age("1 hour")
     wait_until(lambda: (runner.outbox_metrics()["oldest_unsent_seconds"] or 0) >= 3600)
-    eventually(lambda: runner.outbox_metrics() | {"oldest_unsent_seconds": None}, {
-        "publishing": {"succeeded": 3, "failed": 1},
-        "effects": {"email": {"succeeded": 1, "failed": 2}},
-        "dropped": 0, "oldest_unsent_seconds": None})
+    eventually(lambda: [runner.outbox_metrics()[name]
+                        for name in ("publishing", "effects", "dropped")],
+               [{"succeeded": 3, "failed": 1}, {"email": {"succeeded": 1, "failed": 2}}, 0])

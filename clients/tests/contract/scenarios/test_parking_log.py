@@ -68,3 +68,15 @@ def test_a_message_that_is_deleted_during_its_call_is_not_logged_as_parked(world
         call.wait()
     runner.stop().wait()
     expect(runner.logged("parked"), [])
+
+
+@scenario(only=["python", "node"], any_edition=True, since="3.1")
+def test_the_metrics_tell_a_parked_message_from_one_that_is_tried_again(world: World) -> None:
+    mailer = Mailer({"unkeyed": Raise("invalid"), "keyed": Raise("invalid"),
+                     "delayed": Raise("later")})
+    runner = create(world, send_mail, mailer=mailer)
+    for name in ("unkeyed", "keyed", "delayed"):
+        runner.handle(name).wait()
+    runner.run_due(AMPLE).wait()
+    metrics = runner.outbox_metrics()
+    expect((metrics["effects"]["email"]["failed"], metrics["parked"]), (3, 2))

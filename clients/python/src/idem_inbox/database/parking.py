@@ -63,7 +63,7 @@ class Parking:
     async def park_again(self, letter: Message, reason: str) -> Result:
         await self._statement(self._consumer.sql.fail_again, letter.id, self._consumer.name,
                               reason, False)
-        return Result("dead", error=InvalidMessage(
+        return Result("dead", state="parked", error=InvalidMessage(
             "the letter lacks its own id or its body; publish the message again"))
 
     async def _park_if_new(self, message: Message, reason: str, body: bytes | None,

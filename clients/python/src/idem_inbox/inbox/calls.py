@@ -121,8 +121,7 @@ class Core(SideEffects[Db, Tx]):
             await self._tx.commit(partial(self._work, claim, [message], handler, done), done.late)
         except Exception as error:
             raise_if_no_verdict(error)
-            await self._fail(envelope, error)
-            return Result("dead", error=error)
+            return Result("dead", error=error, state=await self._fail(envelope, error))
         rounds.append(done)
         return (await self._settle([message], done))[0]
 

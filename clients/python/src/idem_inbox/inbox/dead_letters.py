@@ -6,7 +6,8 @@ from ..messages.error_text import describe
 from ..messages.errors import NO_COMMIT, TransactionEnded, UsageError
 from ..messages.events import Event
 from ..messages.headers import TEXT_BODY, encode_incoming
-from ..messages.types import Message, Position, Result, bytes_of, key_of, retry
+from ..messages.types import Message, Position, Result, State, bytes_of, key_of, retry
+from ..runner.letter_store import state_after
 from .options import Base
 
 
@@ -15,6 +16,7 @@ class DeadLetters(Base[Db, Tx]):
                     two_phase: bool = False) -> Result:
         """Without an error, the message is a mismatch."""
         reason, body = describe(error) if error else "mismatch", bytes_of(message.body)
+        state: State | None = "parked"
         try:
             if isinstance(message, Position):  # always stored: the stream must move on
                 [[outcome]] = await self._tx.statement(
@@ -32,18 +34,21 @@ class DeadLetters(Base[Db, Tx]):
             elif self._store_dead:
                 headers = encode_incoming(getattr(message, "headers", None),
                                           TEXT_BODY if isinstance(message.body, str) else None)
-                if not await self._fail(Envelope(message, body, headers), error) and error:
+                state = await self._fail(Envelope(message, body, headers), error)
+                if state is None and error:
                     return retry(error)  # another copy was processed; the redelivery compares
+            else:
+                state = None
         except Exception as storing_error:
             return retry(storing_error)
-        return Result("dead", None if error else "mismatch", error)
+        return Result("dead", None if error else "mismatch", error, state=state)
 
-    async def _fail(self, envelope: Envelope, error: Exception | None) -> bool:
-        """Returns False if the message has been processed."""
+    async def _fail(self, envelope: Envelope, error: Exception | None) -> State | None:
+        """Returns None if the message has been processed."""
         event = await self._letters.fail(envelope, error, new_substitute_id())
         if event is Event.HALF_DONE:
             _refuse_commit(error)
-        return event is not None
+        return state_after(event)
 
 
 def _refuse_commit(error: Exception | None) -> None:

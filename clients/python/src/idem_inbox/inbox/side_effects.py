@@ -166,4 +166,4 @@ class SideEffects(Processing[Db, Tx]):
                                      bytes_of(message.body))
         elif isinstance(error, InvalidMessage) and not isinstance(error, ValueReturned):
             await self._tx.statement(self._sql.abandon, *fenced)  # or a replay must reconcile first
-        return Result("dead", error=error)
+        return Result("dead", error=error, state="parked" if self._store_dead else None)

@@ -12,6 +12,7 @@ from .properties import NO_PROPERTIES, Properties
 Body = bytes | bytearray | memoryview | str | None
 Id = str | bytes | UUID | int | None
 Verdict = Literal["ack", "retry", "dead"]
+State = Literal["retrying", "parked"]
 
 
 @dataclass(init=False)
@@ -89,12 +90,14 @@ class Result:
     """What to tell the broker, with the claim's outcome or else the error.
 
     An ack has an error if something failed after the commit. value is what the handler returned.
+    state tells whether a dead message is stored for a retry, or parked until an operator acts.
     """
 
     verdict: Verdict
     outcome: str | None = None
     error: Exception | None = None
     value: Any = field(default=None, kw_only=True, compare=False, repr=False)
+    state: State | None = field(default=None, kw_only=True, compare=False, repr=False)
 
 
 ACKS = {outcome: Result("ack", outcome) for outcome in ("claimed", "duplicate")}

@@ -37,12 +37,14 @@ class OutboxMetrics:
     dropped: how many of the published messages RabbitMQ had no queue for, with mandatory=False.
     oldest_unsent_seconds: for all processes, as of at most a few seconds ago. It is None until it
         has been measured.
+    parked: how many of the failed publishes and effects were parked, and so are not tried again.
     """
 
     publishing: Counts
     effects: Mapping[str, Counts]
     dropped: int
     oldest_unsent_seconds: float | None
+    parked: int = 0
 
 
 class Broker(Protocol):
@@ -92,6 +94,7 @@ class Destinations:
         self.timeout = timeout
         self._lock = threading.Lock()
         self._counts: Counter[tuple[str | None, bool]] = Counter()  # by effect, and by success
+        self._parked = 0
         # By destination: the seconds lost since its last success, and when its last call ended.
         self._losses: dict[str, tuple[float, float]] = {}
 
@@ -142,6 +145,10 @@ class Destinations:
             self._counts[self._effect_of(destination), False] += 1
             self._add_loss(destination, seconds)
 
+    def note_parking(self) -> None:
+        with self._lock:
+            self._parked += 1
+
     def note_overdue(self, effect: str) -> TimeoutError:
         """Returns the error to log."""
         with self._lock:
@@ -155,7 +162,7 @@ class Destinations:
 
         return OutboxMetrics(counts(None), {name: counts(name) for name in self.effects.by_name},
                              self.packaged.broker.dropped if self.packaged else 0,
-                             oldest_unsent_seconds)
+                             oldest_unsent_seconds, self._parked)
 
     def _effect_of(self, destination: str) -> str | None:
         return destination if destination in self.effects.by_name else None

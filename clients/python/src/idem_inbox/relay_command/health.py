@@ -12,6 +12,7 @@ METRICS: list[tuple[str, str, Callable[[AsyncRelay], float | None]]] = [
     ("ready", "gauge", lambda relay: int(relay.status().state == "ready")),
     ("published_total", "counter", lambda relay: relay.outbox_metrics().publishing.succeeded),
     ("failures_total", "counter", lambda relay: relay.outbox_metrics().publishing.failed),
+    ("parked_total", "counter", lambda relay: relay.outbox_metrics().parked),
     ("dropped_total", "counter", lambda relay: relay.outbox_metrics().dropped),
     # Without the database, the last measurement would pass for the present age.
     ("oldest_unsent_seconds", "gauge",

@@ -21,7 +21,7 @@ from ..order.lanes import InTurn, PublishingOrder
 from ..outbox.handler_outbox import HandlerOutbox
 from ..runtime.interface import Runtime
 from .handler import Handler
-from .letter_store import LetterStore
+from .letter_store import LetterStore, state_after
 
 EXPECTED = {*ACKS, "mismatch", "out_of_order"}  # outcomes of any claim
 
@@ -170,5 +170,7 @@ class Tries:
             await self.publish_sent(envelope)
             return Result("ack", "duplicate", error)
         stored = Message(substitute_id) if event is Event.PARKED_WITHOUT_ID else envelope.message
+        if envelope.is_id_unknown:  # it may have an id, and the error says that find_id failed
+            event = Event.PARKED
         self._log.report(event, error, stored)
-        return Result("dead", None if error else "mismatch", error)
+        return Result("dead", None if error else "mismatch", error, state=state_after(event))
