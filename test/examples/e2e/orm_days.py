@@ -63,18 +63,20 @@ def mistake(*body: Step) -> Step:
     return lambda delivery: steps(*body)(delivery) if delivery.is_bad else None
 
 
+def noting(failures: list[Failure], step: Step) -> Step:
+    def run(delivery: Delivery) -> None:
+        try:
+            step(delivery)
+        except Failure as failure:
+            failures.append(failure)
+    return run
+
+
 def caught(step: Step) -> Step:
     """The caller catches the step's error and commits, but does not acknowledge that message."""
     def run(delivery: Delivery) -> None:
-        failures = []
-
-        def catch(_: Delivery) -> None:
-            try:
-                step(delivery)
-            except Failure as failure:
-                failures.append(failure)
-
-        begin(catch)(delivery)
+        failures: list[Failure] = []
+        begin(noting(failures, step))(delivery)
         if failures:
             raise failures[0]
     return run
@@ -153,10 +155,30 @@ def wait_for_copy(ending: str) -> Step:
     return run
 
 
+def neighbor(suffix: str) -> Step:
+    """Another message, which is healthy."""
+    return block(lambda message: f"once {message}{suffix}", write("debit", suffix),
+                 write("credit", suffix))
+
+
+def mixed_batch(delivery: Delivery) -> None:
+    """One transaction has a duplicate, a message whose error the caller catches, and a new one.
+
+    If it commits, the caller acknowledges the first and the last, so their work must be whole.
+    """
+    failures: list[Failure] = []
+    earlier = neighbor("-earlier")
+    steps(earlier, begin(earlier, noting(failures, midway(fail)), other))(delivery)
+    for suffix in "-earlier", "-other":
+        assert delivery.consumer.rows(delivery.message + suffix) == WHOLE, suffix
+    if failures:
+        assert delivery.consumer.rows(delivery.message) == []
+        raise failures[0]
+
+
 debit, credit = write("debit"), write("credit")
 healthy = once(debit, credit)
-other = block(lambda message: f"once {message}-other", write("debit", "-other"),
-              write("credit", "-other"))
+other = neighbor("-other")
 sql_error, commit, rollback = (
     command(f"sql {text}") for text in ("SELECT 1 / 0", "COMMIT", "ROLLBACK"))
 begin_again = steps(rollback, command("sql BEGIN"))
@@ -187,6 +209,7 @@ DAYS = [
     Day("the work swallows that outage", once(debit, mistake(kill), swallow(credit))),
     Day("the second of two messages fails", begin(other, midway(fail)), needs="begin"),
     Day("the caller catches the work's error", caught(midway(fail)), needs="begin"),
+    Day("a batch has a duplicate and a caught failure", mixed_batch, needs="begin"),
     Day("COMMIT, and a failure", midway(commit, fail)),
     Day("COMMIT, whose error is swallowed", midway(swallow(commit))),
     Day("the ORM's commit", midway(command("commit")), needs="commit"),
