@@ -561,7 +561,14 @@ BEGIN
 		IF current.is_unfinished THEN
 			is_parked := idem_dead_attempt(message.message_id, message.consumer, current.attempt, reason, message.payload);
 		ELSIF message.body IS NULL THEN
-			is_parked := idem_dead(message.message_id, message.consumer, reason, message.payload);
+			BEGIN
+				is_parked := idem_dead(message.message_id, message.consumer, reason, message.payload);
+			EXCEPTION WHEN object_not_in_prerequisite_state THEN
+				-- The backup has an earlier message with this id and a fingerprint, so this one becomes a mismatch.
+				is_parked := idem_fail(message.message_id, message.consumer, reason,
+									   convert_to(message.payload::text, 'UTF8'), NULL,
+									   idem_fingerprint(message.payload), retry => false);
+			END;
 		ELSIF message.has_other_body THEN
 			-- It was corrected after the backup, and idem_fail() would keep that body only as a mismatch.
 			PERFORM idem_correct(message.message_id, message.consumer, message.body, message.headers);

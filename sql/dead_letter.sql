@@ -33,8 +33,24 @@ TABLE open_entries;
 
 -- a processed message without an open mismatch is no dead letter
 SELECT bool_and(idem_settle('m', 'c', entry, 'dismiss')) FROM idem_attention WHERE message_id = 'm';
-SELECT idem_dead('m', 'c', 'late', '5');
+SELECT idem_dead('m', 'c', 'late');
 TABLE letters;
+SELECT idem_reset();
+
+-- after a mismatch was rolled back, a payload is refused unless it is known to be a copy, also of a packed record
+SELECT idem_claim('m', 'c', idem_fingerprint('1'::jsonb)), idem_claim('bare', 'c');
+BEGIN;
+SELECT idem_claim('m', 'c', idem_fingerprint('2'::jsonb));
+ROLLBACK;
+SELECT idem_dead('m', 'c', 'mismatch', '2');
+\echo :SQLSTATE
+SELECT idem_dead('m', 'c', 'late', '1'), idem_dead('bare', 'c', 'late', '2');
+SELECT idem_pack() >= 0;
+SELECT idem_dead('m', 'c', 'mismatch', '2');
+
+-- the hint's call keeps it
+SELECT idem_fail('m', 'c', 'mismatch', '2', NULL, idem_fingerprint('2'::jsonb));
+SELECT reason, body_text FROM idem_attention;
 SELECT idem_reset();
 
 -- a side effect that can never succeed

@@ -81,6 +81,7 @@ DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_dead');
 	id text COLLATE "C" := @id@;
 	failure jsonb := @schema@._idem_describe_failure(reason, payload);
+	r @schema@.idem_record;
 BEGIN
 	IF (@schema@._idem_decide(c, id, NULL::bytea, 'import')).outcome = 'claimed' OR
 	   @schema@._idem_completed_here(@schema@._idem_find(c, id)) THEN
@@ -96,9 +97,20 @@ BEGIN
 		ORDER BY (m.delivered_to -> 'payload' = payload) IS TRUE DESC, m.delivered_to -> 'payload' IS NULL DESC,
 				 m.last_at DESC
 		LIMIT 1);
+	IF FOUND THEN
+		RETURN false;
+	END IF;
+
 	-- The record can have been erased while that statement waited.
-	IF NOT FOUND AND (SELECT @schema@._idem_exists(r) AND r.completed_at IS NULL FROM @schema@._idem_find(c, id) r) THEN
+	r := @schema@._idem_find(c, id);
+	IF @schema@._idem_exists(r) AND r.completed_at IS NULL THEN
 		PERFORM @schema@._idem_refuse_unfinished(id, consumer);
+	ELSIF r.fingerprint IS NOT NULL AND r.fingerprint <> @schema@.idem_fingerprint(payload) THEN
+		-- A rollback removes the mismatch that the caller's claim has listed.
+		RAISE object_not_in_prerequisite_state USING
+			MESSAGE = format('cannot tell whether the payload is a copy of message "%s" of consumer "%s"', id, consumer),
+			DETAIL = 'The message''s record has a fingerprint, and there is no open mismatch to keep the payload with.',
+			HINT = 'Pass the body and its fingerprint to idem_fail().';
 	END IF;
 	RETURN false;
 END $$;

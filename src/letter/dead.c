@@ -12,6 +12,8 @@
 #include "letter/letter.h"
 #include "attempt/attempt.h"
 
+extern Datum idem_fingerprint_jsonb(PG_FUNCTION_ARGS);
+
 /*
  * For a caller that has stored nothing, and would acknowledge the message.
  *
@@ -28,15 +30,34 @@ idem_refuse_unfinished(const IdemClaim *claim, const IdemRecord *record)
 				 errhint("Use idem_abandon() or idem_dead_attempt().")));
 }
 
+/* Whether the record's fingerprint leaves open that the payload is another message's. */
+static bool
+may_differ(Jsonb *payload, const IdemRecord *record)
+{
+	return payload != NULL && !record->isnull[IDEM_FINGERPRINT] &&
+		idem_content_differs(DatumGetByteaPP(DirectFunctionCall1(idem_fingerprint_jsonb, JsonbPGetDatum(payload))),
+							 record);
+}
+
 /* The caller will acknowledge the message, so do not drop its payload silently. */
 static void
 keep_with_mismatch(IdemClaim *claim, const IdemFailure *failure)
 {
 	IdemRecord	record;
 
-	if (!idem_quarantine_explain(&claim->key, idem_describe_failure(failure)) &&
-		idem_record_find(&claim->key, &record))
-		idem_refuse_unfinished(claim, &record);
+	if (idem_quarantine_explain(&claim->key, idem_describe_failure(failure)) ||
+		!idem_record_find(&claim->key, &record))
+		return;
+	idem_refuse_unfinished(claim, &record);
+
+	/* A rollback removes the mismatch that the caller's claim has listed. */
+	if (may_differ(failure->payload, &record))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("cannot tell whether the payload is a copy of message \"%s\" of consumer \"%s\"",
+						idem_message_id_text(claim->key.message_id), claim->call.consumer_name),
+				 errdetail("The message's record has a fingerprint, and there is no open mismatch to keep the payload with."),
+				 errhint("Pass the body and its fingerprint to idem_fail().")));
 }
 
 /* Whether this transaction completed the message, and did not just renew its record. */
@@ -56,7 +77,8 @@ is_own(const IdemKey *key)
  * False: the message has a record already, which stays as it is.  If it also
  * has an open mismatch, the reason and payload are kept there.
  *
- * Errors: 22004 without a reason, 55000 for an unfinished attempt.
+ * Errors: 22004 without a reason, 55000 for an unfinished attempt, or for a
+ * payload that may differ from the record's content and cannot be kept.
  */
 PG_FUNCTION_INFO_V1(idem_dead);
 Datum

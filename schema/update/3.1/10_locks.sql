@@ -1,4 +1,0 @@
---
--- The update changes nothing that a consumer's calls lock, so they go on.
---
--- @lock idem_manifest SHARE UPDATE EXCLUSIVE

@@ -1,0 +1,4 @@
+--
+-- Every update locks idem_manifest.  No consumer waits for this mode.
+--
+-- @lock idem_manifest SHARE UPDATE EXCLUSIVE

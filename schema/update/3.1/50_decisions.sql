@@ -1,0 +1,11 @@
+--
+-- Dismissing a cause leaves out effects whose outcome is unknown, a redo warns if it cannot be
+-- performed, and idem_attention shows the bodies of outgoing messages.
+--
+-- @lock idem_attention
+
+-- @shared inbox/settling.shared.sql
+
+-- @shared outbox/decisions.shared.sql
+
+-- @shared watch/attention.shared.sql
