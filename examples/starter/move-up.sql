@@ -18,6 +18,7 @@ SET LOCAL row_security = off;               -- a policy must not hide any id
 LOCK inbox.consumer, inbox.processed;       -- in the order in which a claim locks them
 DROP TRIGGER require_finish ON inbox.processed;
 DROP FUNCTION inbox.require_finish, inbox.idem_claim, inbox.idem_complete, inbox.idem_maintain;
+DROP FUNCTION IF EXISTS inbox.idem_health;  -- a copy from before 3.1 has none
 
 \if :{?portable}
     SET LOCAL idem.schema = inbox;
@@ -77,6 +78,10 @@ BEGIN
     LOOP
         EXECUTE format('GRANT EXECUTE ON FUNCTION inbox.idem_maintain() TO %I', maintainer);
     END LOOP;
+
+    -- A role that could read the ids keeps idem_health().
+    PERFORM inbox.idem_grant(rolname, 'monitor') FROM aclexplode(starter.relacl) JOIN pg_roles ON oid = grantee
+    WHERE privilege_type = 'SELECT' AND grantee <> starter.relowner;
 
     -- The editions apply the longer of the database's retention and the consumer's.  They also count
     -- a month as 30 days and a year as 360, whereas the starter follows the calendar.
