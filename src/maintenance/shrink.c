@@ -29,15 +29,12 @@
 
 #define MEGABYTE (1024 * 1024 / BLCKSZ)
 
-/* Above these sizes, there is or was a backlog.  Ordinary packing keeps both below. */
+/* What ordinary packing may leave in the table and in its key. */
 #define LARGE_TABLE (16 * MEGABYTE)
 #define LARGE_KEY (8 * MEGABYTE)
 
 /* A table this large is truncated without waiting for the next day. */
 #define HUGE_TABLE (128 * MEGABYTE)
-
-/* The key of a table this small is built in milliseconds. */
-#define SMALL_TABLE MEGABYTE
 
 #define SHRINK_INTERVAL USECS_PER_DAY
 
@@ -63,10 +60,23 @@ blocks_of(Oid relid)
 	return blocks;
 }
 
+/*
+ * Whether a backlog has left space behind.  Long ids give a steady inbox a large
+ * key too, but only a truncation leaves the key that much larger than its table.
+ */
+static bool
+had_backlog(Oid table, Oid key)
+{
+	BlockNumber blocks = blocks_of(table);
+
+	return blocks > LARGE_TABLE || blocks_of(key) > blocks + LARGE_KEY;
+}
+
+/* Claims wait for the rebuild, which reads the table, so that must be small first. */
 static bool
 needs_rebuild(Oid table, Oid key)
 {
-	return blocks_of(key) > LARGE_KEY && blocks_of(table) <= SMALL_TABLE;
+	return blocks_of(key) > LARGE_KEY && blocks_of(table) <= LARGE_TABLE;
 }
 
 static bool
@@ -139,10 +149,8 @@ request_rebuild(Oid table, Oid key)
 bool
 idem_shrink_is_due(const IdemState *state)
 {
-	Oid			table = idem_relation(IDEM_RECORDS(IDEM_RECENT));
-
 	return (uint64) state->counted_at - (uint64) state->shrunk_at >= (uint64) SHRINK_INTERVAL &&
-		(blocks_of(table) > LARGE_TABLE || needs_rebuild(table, idem_relation(IDEM_RECORDS_KEY(IDEM_RECENT))));
+		had_backlog(idem_relation(IDEM_RECORDS(IDEM_RECENT)), idem_relation(IDEM_RECORDS_KEY(IDEM_RECENT)));
 }
 
 /* Vacuum idem_record, and shrink it if that is due and nobody else uses it. */

@@ -119,6 +119,23 @@ my $known = q{SELECT count(*), idem_seen('meanwhile', 'c'), idem_seen('1-' || lp
 is($_->safe_psql('postgres', $known), '18001|t|t', $_->name . ' knows every record') foreach $node, $standby;
 is(sql(q{SELECT idem_claim('meanwhile', 'c')}), 'duplicate', 'and the rebuilt key finds a copy');
 
+# A row at the third megabyte stops the truncation there, as new messages do in a busy inbox.
+sql(q{SELECT idem_age('25 hours');
+	SELECT count(idem_import('0-' || lpad(n::text, 400, '0'), 'c')) FROM generate_series(1, 400) n;
+	SELECT idem_begin('0-unfinished', 'c')});
+import_and_pack();
+sql($steps);
+like(sql($sizes), qr/^[1-9]\|0$/, 'the key is rebuilt although the table keeps some megabytes');
+
+# With long ids, ordinary packing leaves a key that is large, and larger than its table.
+my $key_file = q{SELECT pg_relation_filenode('idem_record_pkey')};
+my $steady = sql($key_file);
+sql(qq{ALTER TABLE idem_record SET (fillfactor = 40);
+	SELECT count(idem_import('steady-' || lpad(n::text, 400, '0'), 'c')) FROM generate_series(1, 4000) n; SELECT idem_pack()});
+sql("SELECT idem_age('25 hours'); $steps") foreach 1, 2;
+like(sql($sizes), qr/^[45]\|(9|10|11)$/, 'a steady inbox keeps its space');
+is(sql($key_file), $steady, 'and its key is not rebuilt');
+
 $standby->stop;
 $node->stop;
 is(errors_in_log($node), '', 'no error in the log');
