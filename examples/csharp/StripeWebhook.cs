@@ -19,7 +19,8 @@ using IdemInbox;
 using Npgsql;
 
 var builder = WebApplication.CreateBuilder(args);
-string Setting(string name) => builder.Configuration[name] ?? throw new InvalidOperationException($"Set {name}.");
+string Setting(string name) =>  // anyone could sign with an empty secret
+    builder.Configuration[name] is { Length: > 0 } value ? value : throw new InvalidOperationException($"Set {name}.");
 var (secret, cron) = (Encoding.UTF8.GetBytes(Setting("WEBHOOK_SECRET")), "Bearer " + Setting("CRON_SECRET"));
 
 builder.Services.AddSingleton(NpgsqlDataSource.Create(Setting("ConnectionStrings:Shop")));
