@@ -16,6 +16,7 @@ on_both_editions = pytest.mark.parametrize("edition", sorted({"portable", EDITIO
 OLDER_GO_NAMES = {
     "github.com/jackc/pgx/v5": "github.com/jackc/pgx/v4",
     "pgxpool.New(": "pgxpool.Connect(",
+    "pgxpool.NewWithConfig(": "pgxpool.ConnectConfig(",
     "default_query_exec_mode=exec": "statement_cache_mode=describe",
     "pgx.BeginFunc(ctx, conn, ": "conn.BeginFunc(ctx, ",
     "pgx.BeginFunc(ctx, pool, ": "pool.BeginFunc(ctx, ",
@@ -31,7 +32,7 @@ def for_older_go(source):
         return source
     for newer, older in OLDER_GO_NAMES.items():
         source = source.replace(newer, older)
-    return source
+    return re.sub(r"(?m)^.*// only in v5\n", "", source)
 
 
 def go_environment(*directories):
