@@ -142,7 +142,7 @@ def shop(request, create_database, directory, certificate):
 
 
 @pytest.mark.parametrize("name", APPLICATIONS)
-def test_a_page_leads_from_the_migration_to_a_tested_consumer(name, shop):
+def test_a_page_leads_from_the_migration_to_a_tested_consumer(name, shop, server):
     application = getattr(applications, name)(shop)
 
     if shop.form == "extension":
@@ -172,6 +172,8 @@ def test_a_page_leads_from_the_migration_to_a_tested_consumer(name, shop):
 
     if shop.form != "extension":
         shop.age_the_records()
+        shop.execute("postgres", "ALTER ROLE app SET log_statement = 'all'")
+        earlier = server.log.stat().st_size
         with subprocess.Popen(application.maintain, cwd=shop.directory,
                               env=shop.environment(shop.app)) as job:
             try:
@@ -179,3 +181,8 @@ def test_a_page_leads_from_the_migration_to_a_tested_consumer(name, shop):
             finally:
                 job.kill()
         assert shop.records() == 0
+        # A pooler that balances reads takes a SELECT outside a transaction for one.
+        log = server.log.read_bytes()[earlier:].decode().lower()
+        steps = " ".join(re.findall(r"\b(?:begin|commit|idem_maintain)\b", log))
+        assert "idem_maintain" in steps
+        assert steps.count("idem_maintain") == steps.count("begin idem_maintain")
