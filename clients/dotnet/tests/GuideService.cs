@@ -1,6 +1,6 @@
 using System.Reflection;
-using System.Text;
 using System.Text.RegularExpressions;
+using IdemInbox;
 using Microsoft.AspNetCore.Builder;
 using Microsoft.CodeAnalysis;
 using Microsoft.CodeAnalysis.CSharp;
@@ -45,19 +45,17 @@ sealed class GuideService : IAsyncDisposable
     public string Url => app!.Urls.Single();
 
     // Compiles the page's files after the given edit, and takes the steps under "The migration".
-    public static async Task<GuideService> InstallAsync(string form, Func<string, string> edit)
+    public static async Task<GuideService> InstallAsync(InboxEdition edition, Func<string, string> edit)
     {
-        var block = edit(Regex.Replace(Example(form, Production), "^-- the text.*", _ => File.ReadAllText(InTree("portable/idem_inbox.sql")),
-            RegexOptions.Multiline));
-        var service = new GuideService { Program = Compile(block, edit) };
+        var service = new GuideService { Program = Compile(source => edit(source).Replace("InboxEdition.Portable", $"InboxEdition.{edition}")) };
         await TestServer.CreateDatabaseAsync(Superuser);
         NpgsqlConnection.ClearAllPools();   // of the previous test's database
         await AskAsync($"DROP ROLE IF EXISTS {Owner}, {App}; CREATE ROLE {Owner}; CREATE ROLE {App}", Superuser);
         await AskAsync($"ALTER DATABASE idem_dotnet_guide OWNER TO {Owner}", Superuser);
-        if (form == "install")
-            await AskAsync(block, Superuser);
+        if (edition == InboxEdition.Extension)
+            await AskAsync(Example("install", Production), Superuser);
         await service.MigrateAsync();
-        await AskAsync(ForApp(Example("application", Production)), form == "install" ? Superuser : As(Owner));
+        await AskAsync(ForApp(Example("application", Production)), edition == InboxEdition.Extension ? Superuser : As(Owner));
         await AskAsync(ForApp(Example("grant")), As(Owner));
         return service;
     }
@@ -95,9 +93,10 @@ sealed class GuideService : IAsyncDisposable
 
     static string ForApp(string sql) => Regex.Replace(sql, @"\bapp\b", App);
 
-    static Assembly Compile(string block, Func<string, string> edit)
+    static Assembly Compile(Func<string, string> edit)
     {
         var migration = $$"""
+            using IdemInbox;
             using Microsoft.EntityFrameworkCore.Migrations;
             [Microsoft.EntityFrameworkCore.Infrastructure.DbContext(typeof(Shop)), Migration("20260101000000_Install")]
             public class Install : Migration
@@ -106,7 +105,7 @@ sealed class GuideService : IAsyncDisposable
             }
             """;
         string[] sources = [ImplicitUsings, edit(Example("host")).Replace("app.Run();", """AppContext.SetData("guide", app);"""),
-            edit(Example("handler")), edit(Example("email")), Example("test"), migration];
+            edit(Example("handler")), edit(Example("email")), edit(Example("test")), edit(migration)];
         var libraries = ((string)AppContext.GetData("TRUSTED_PLATFORM_ASSEMBLIES")!).Split(Path.PathSeparator)
             .Where(path => Path.GetFileName(path).Split('.')[0]
                 is "System" or "netstandard" or "Microsoft" or "Npgsql" or "IdemInbox" or "RabbitMQ" or "xunit");
@@ -114,7 +113,7 @@ sealed class GuideService : IAsyncDisposable
         var result = CSharpCompilation.Create("Guide", sources.Select(source => CSharpSyntaxTree.ParseText(source)),
                 libraries.Select(path => MetadataReference.CreateFromFile(path)),
                 new(OutputKind.ConsoleApplication, nullableContextOptions: NullableContextOptions.Enable))
-            .Emit(image, manifestResources: [new("inbox.sql", () => new MemoryStream(Encoding.UTF8.GetBytes(block)), isPublic: true)]);
+            .Emit(image);
         Assert.Empty(result.Diagnostics.Where(each => each.Severity >= DiagnosticSeverity.Warning && each.Location.IsInSource));
         return Assembly.Load(image.ToArray());
     }

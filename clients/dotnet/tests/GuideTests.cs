@@ -5,6 +5,7 @@ using System.Net;
 using System.Net.Http.Json;
 using System.Runtime.CompilerServices;
 using System.Text.RegularExpressions;
+using IdemInbox;
 using Microsoft.AspNetCore.Builder;
 using Microsoft.AspNetCore.Http;
 using Microsoft.Extensions.Logging;
@@ -21,7 +22,10 @@ public sealed class GuideTests : IAsyncLifetime
     // Recipients, by idempotency key.
     readonly ConcurrentDictionary<string, string> emails = [];
 
-    TestQueue orders = null!;
+    // The provider answers the recipient "slow" only after this.
+    readonly TaskCompletionSource slowAnswer = new(TaskCreationOptions.RunContinuationsAsynchronously);
+
+    TestQueue orders = null!, events = null!;
     WebApplication provider = null!;
     volatile bool isProviderDown;
 
@@ -40,30 +44,32 @@ public sealed class GuideTests : IAsyncLifetime
         var builder = WebApplication.CreateSlimBuilder(["--urls=http://127.0.0.1:0"]);
         builder.Logging.ClearProviders();
         provider = builder.Build();
-        provider.MapPost("/", Answer);
+        provider.MapPost("/", AnswerAsync);
         provider.MapGet("/login", () => "Please log in.");
         await provider.StartAsync();
     }
 
     public async ValueTask DisposeAsync()
     {
+        slowAnswer.TrySetResult();
         await provider.DisposeAsync();
-        if (orders != null)
-            await orders.DisposeAsync();
+        foreach (var queue in new[] { orders, events }.OfType<TestQueue>())
+            await queue.DisposeAsync();
     }
 
     [Theory]
-    [InlineData("install")]
-    [InlineData("install-portable")]
-    public async Task An_order_is_saved_and_confirmed_once_and_the_pages_test_passes(string form)
+    [InlineData(InboxEdition.Extension)]
+    [InlineData(InboxEdition.Portable)]
+    public async Task An_order_is_saved_and_confirmed_once_and_the_pages_test_passes(InboxEdition edition)
     {
-        await using var service = await StartAsync(form);
+        await using var service = await StartAsync(edition);
         await OrderAsync(42, "fine");
         await OrderAsync(42, "fine");
         await OrderAsync(43, "last");
         await Wait.UntilAsync(async () => emails.Count == 2 && await IsIdleAsync());
         Assert.Equal("42\n43", await ReservationsAsync());
         Assert.Equal(["fine", "last"], calls.Order());
+        Assert.Equal((2u, 0u, 0u), await events.CountAsync());
         using var http = new HttpClient();
         Assert.Equal("Healthy Healthy", $"{await http.GetStringAsync($"{service.Url}/ready")} {await http.GetStringAsync($"{service.Url}/alive")}");
         await service.DisposeAsync();
@@ -93,14 +99,52 @@ public sealed class GuideTests : IAsyncLifetime
         string[] recipients = ["fine", "unavailable", "conflict", "redirected", "unanswered", "rejected", "rejected once"];
         foreach (var email in recipients)
             await OrderAsync(Array.IndexOf(recipients, email), email);
-        await UntilAttentionAsync(@"\|unsent\|parked\|InvalidMessageException: no such mailbox", 2);
-        await SettleAsync("order-5", "unsent", "dismiss");
+        await UntilAttentionAsync(@"\|unsent\|parked\|InvalidMessageException: no such mailbox.*\|rejected", 2);
+        await Wait.UntilAsync(async () => await events.CountAsync() == (7, 0, 0));
+        await SettleAsync("order-5", "unsent", "skip");
         await SettleAsync("order-6", "unsent", "replay");
         await Wait.UntilAsync(IsIdleAsync);
 
         Assert.Equal(recipients.Except(["rejected"]).Order(), emails.Values.Order());
         Assert.Equal([1, 2, 2, 2, 2, 1, 2], recipients.Select(email => calls.Count(each => each == email)));
         Assert.Equal("0\n1\n2\n3\n4\n5\n6", await ReservationsAsync());
+    }
+
+    [Fact]
+    public async Task A_slow_provider_holds_up_no_order()
+    {
+        await using var service = await StartAsync(edit: source => source.Replace("options.Maintain", "options.Slots = 1; options.Maintain"));
+        for (var order = 0; order < 3; order++)
+            await OrderAsync(order, "slow");
+        await Wait.UntilAsync(async () => await events.CountAsync() == (3, 0, 0));
+        Assert.Equal(("0\n1\n2", 0), (await ReservationsAsync(), emails.Count));
+        slowAnswer.SetResult();
+        await Wait.UntilAsync(IsIdleAsync);
+        Assert.Equal(["slow", "slow", "slow"], calls);
+    }
+
+    [Fact]
+    public async Task An_event_without_a_queue_holds_back_its_email_until_it_is_skipped()
+    {
+        await using var service = await StartAsync();
+        await events.DeleteAsync();
+        await OrderAsync(1, "fine");
+        await Wait.UntilAsync(async () => await AskAsync("SELECT count(*) FROM inbox.idem_outbox WHERE failures > 1") == "1");
+        await AdministerAsync("SELECT inbox.idem_age('25 hours')");
+        await UntilAttentionAsync(@"\|unsent\|parked\|", 1);
+        Assert.Empty(calls);
+        await SettleAsync("order-1", "unsent", "skip");
+        await Wait.UntilAsync(IsIdleAsync);
+        Assert.Equal(["fine"], calls);
+    }
+
+    [Fact]
+    public async Task Without_mandatory_an_event_needs_no_queue()
+    {
+        await using var service = await StartAsync(edit: source => source.Replace("\"orders\")", "\"orders\", mandatory: false)"));
+        await events.DeleteAsync();
+        await OrderAsync(1, "fine");
+        await Wait.UntilAsync(async () => emails.Count == 1 && await IsIdleAsync());
     }
 
     [Fact]
@@ -121,7 +165,7 @@ public sealed class GuideTests : IAsyncLifetime
         isProviderDown = true;
         await OrderAsync(1, "unanswered");
         await OrderAsync(2, "fine");
-        await UntilAttentionAsync(@"\|attempt \d+\|retrying\|", 2);
+        await UntilAttentionAsync(@"\|attempt \d+\|retrying\|.*\|(unanswered|fine)", 2);
         await AdministerAsync("""ALTER TABLE "Reservations" ADD CONSTRAINT broken CHECK (false) NOT VALID""");
         await OrderAsync(3, "late");
         await UntilAttentionAsync(@"\|letter\|retrying\|", 1);
@@ -182,21 +226,25 @@ public sealed class GuideTests : IAsyncLifetime
     Task OrderAsync(int order, string email, string? id = null) =>
         orders.PublishAsync(id ?? $"order-{order}", $$"""{"id": {{order}}, "title": "Dune", "email": "{{email}}"}""");
 
-    async Task<GuideService> StartAsync(string form = "install-portable", Func<string, string>? edit = null)
+    async Task<GuideService> StartAsync(InboxEdition edition = InboxEdition.Portable, Func<string, string>? edit = null)
     {
-        orders = await TestQueue.CreateAsync();
-        var service = await InstallAsync(form, source => (edit?.Invoke(source) ?? source).Replace("\"orders\"", $"\"{orders.Name}\""));
+        (orders, events) = (await TestQueue.CreateAsync(), await TestQueue.CreateAsync());
+        var declared = Regex.Match(Example("queue"), "\"name\": (\".*?\")").Groups[1].Value;
+        var service = await InstallAsync(edition, source => (edit?.Invoke(source) ?? source)
+            .Replace("\"orders\"", $"\"{orders.Name}\"").Replace(declared, $"\"{events.Name}\""));
         await AskAsync("SELECT inbox.idem_set_schedule('inventory', '200 ms', '200 ms')");
         await service.StartAsync(provider.Urls.Single());
         return service;
     }
 
     // The recipient's name says how its first call fails. While the provider is down, it sends only what it leaves unanswered.
-    IResult Answer(Mail mail, HttpContext http)
+    async Task<IResult> AnswerAsync(Mail mail, HttpContext http)
     {
         var problem = isProviderDown ? (mail.To == "unanswered" ? mail.To : "unavailable")
             : calls.Contains(mail.To) && mail.To != "rejected" ? null : mail.To;
         calls.Enqueue(mail.To);
+        if (mail.To == "slow")
+            await slowAnswer.Task;
         if (problem == "redirected")
             return Results.Redirect("/login");
         if (problem is "unavailable" or "conflict" or "rejected" or "rejected once")
