@@ -223,6 +223,17 @@ public class RunnerHostTests(PortableEdition edition) : RunnerBase(edition)
         Assert.Equal(id.ToLowerInvariant(), Assert.Single(calls));
     }
 
+    [Fact]
+    public async Task The_log_tells_a_failure_of_FindId_from_a_missing_id()
+    {
+        await Runner(Reserves, options => options.FindId = message => Guid.Parse(message.Id)).HandleAsync(new("no UUID", []));
+        Assert.Matches(@"'substitute:\S+' failed and is parked \(.*FindId failed.*Guid", Assert.Single(Lines("parked")));
+        Assert.Empty(Lines("has no id"));
+
+        await Runner(Reserves).HandleAsync(new("", []));
+        Assert.Single(Lines("has no id; set the option FindId"));
+    }
+
     static InboxRunner RunnerOf(WebApplication host, string name) =>
         host.Services.GetRequiredKeyedService<InboxRunner>(name);
 

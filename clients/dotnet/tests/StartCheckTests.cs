@@ -58,7 +58,8 @@ public class StartCheckTests(ChangingEdition edition) : VerdictsBase(edition), I
         await using var source = NpgsqlDataSource.Create($"{Server.Name};Username={role}");
         var result = await Consumer(Reserves, source: source).HandleAsync(Message("a"));
         Assert.Equal((Verdict.Retry, ""), (result.Verdict, await Orders()));
-        Assert.Equal("permission denied for idem_fail(). Call idem_grant(role, 'application').", result.Error!.Message);
+        Assert.Equal("permission denied. Call idem_grant(role, 'application'), because this role cannot execute idem_fail().",
+            result.Error!.Message);
 
         await Ask($"SELECT idem_grant('{role}', 'application')");
         Assert.Equal(Verdict.Ack, (await Consumer(Reserves, source: source).HandleAsync(Message("a"))).Verdict);

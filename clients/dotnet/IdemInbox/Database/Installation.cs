@@ -88,7 +88,8 @@ internal sealed record Installation(string Schema, bool IsVisible, bool IsPortab
     public void RequireGrants()
     {
         if (Forbidden != null)
-            throw new InvalidOperationException($"permission denied for {Forbidden}. Call idem_grant(role, 'application').");
+            throw new InvalidOperationException(
+                $"permission denied. Call idem_grant(role, 'application'), because this role cannot execute {Forbidden}.");
     }
 
     // It has the type and the code of the error that the claim would raise, which does not name the remedy.

@@ -1,7 +1,11 @@
 namespace IdemInbox;
 
 // A message as its handler will see it. With an error, it has to be parked instead.
-internal sealed record Arrival(ConsumedMessage Message, Exception? Error = null, bool HasId = true);
+internal sealed record Arrival(ConsumedMessage Message, Exception? Error = null, bool HasId = true)
+{
+    // What is logged when it is parked under a substitute id.
+    public RunnerEvent Parking { get; init; } = RunnerEvent.ParkedWithoutId;
+}
 
 // Prepares deliveries and letters for their claims, so that every try sees the same message.
 internal sealed class PendingMessages(Service service)
@@ -31,7 +35,7 @@ internal sealed class PendingMessages(Service service)
         }
         catch (Exception error)
         {
-            return new(message, new InvalidMessageException("FindId failed.", error), HasId: false);
+            return new(message, new InvalidMessageException("FindId failed.", error), HasId: false) { Parking = RunnerEvent.Parked };
         }
         return WithKey(message);
     }

@@ -90,7 +90,7 @@ internal sealed class Storing(Service service, PendingMessages messages)
     {
         var (message, error) = (arrival.Message, arrival.Error!);
         if (!arrival.HasId)
-            return SubstituteAsync(message, RunnerEvent.ParkedWithoutId, error,
+            return SubstituteAsync(message, arrival.Parking, error,
                 () => Letters.ParkWithoutIdAsync(message, error.Describe(), lifetime.Aborting), waiting);
         var pending = messages.Of(message);
         pending.IsUntried = true;
@@ -117,7 +117,7 @@ internal sealed class Storing(Service service, PendingMessages messages)
         else if (!arrival.HasId || Receipt.Refused ==
             await lifetime.PersistAsync(() => ReceiveAsync(arrival.Message), waiting))
         {
-            await ParkAgainAsync(letter, RunnerEvent.ParkedWithoutId, arrival.Error);
+            await ParkAgainAsync(letter, arrival.Parking, arrival.Error);
             return false;
         }
         await lifetime.PersistAsync(
@@ -149,6 +149,6 @@ internal sealed class Storing(Service service, PendingMessages messages)
     {
         var substitute = await lifetime.PersistAsync(park, waiting);
         InboxTrace.Count(service.Name, Verdict.Dead);
-        service.Log.Report(why, error, why == RunnerEvent.ParkedWithoutId ? substitute : message.Id);
+        service.Log.Report(why, error, why == RunnerEvent.ParkedBehindAttempt ? message.Id : substitute);
     }
 }
