@@ -45,6 +45,8 @@ internal sealed class Lanes
     public readonly struct Place(Lanes? lanes, string key, LinkedListNode<TaskCompletionSource> node)
         : IDisposable
     {
+        public bool IsWaiting => lanes != null && !node.Value.Task.IsCompleted;
+
         public async Task WaitAsync(CancellationToken waiting)
         {
             if (lanes == null)
