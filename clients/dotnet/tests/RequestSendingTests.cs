@@ -61,17 +61,26 @@ public abstract class RequestSendingTests(Edition edition) : RunnerBase(edition)
     }
 
     [Fact]
-    public async Task An_inbox_that_appears_on_the_search_path_takes_over()
+    public async Task Only_a_pool_that_has_found_its_inbox_sends_beside_a_second_one()
     {
-        await using var connection = await Server.Source.OpenConnectionAsync();
-        await using var transaction = await connection.BeginTransactionAsync();
-        await connection.SendAsync(Name, "out", []);
-        await connection.ExecuteAsync($"""
-            CREATE SCHEMA later; SET LOCAL search_path = later;
-            CREATE FUNCTION idem_version() RETURNS text RETURN '';
-            CREATE FUNCTION idem_enqueue(text, text, bytea, jsonb) RETURNS uuid RETURN '{Guid.Empty}'::uuid
-            """);
-        Assert.Equal(Guid.Empty, await connection.SendAsync(Name, "out", []));
+        await using var running = NpgsqlDataSource.Create($"{Server.Name};Pooling=false;Application Name={Name}");
+        await using var later = NpgsqlDataSource.Create($"{Server.Name};Application Name=later {Name}");
+        async Task SendAsync(NpgsqlDataSource source, string before)
+        {
+            await using var connection = await source.OpenConnectionAsync();
+            await using var transaction = await connection.BeginTransactionAsync();
+            await connection.ExecuteAsync(before);
+            await connection.SendAsync(Name, "out", []);
+            await connection.ExecuteAsync("DROP SCHEMA IF EXISTS later CASCADE");
+            await transaction.CommitAsync();
+        }
+
+        const string Install = "CREATE SCHEMA later; SET LOCAL search_path = later; CREATE FUNCTION idem_version() RETURNS text RETURN ''";
+        await SendAsync(running, "SELECT 1");
+        await SendAsync(running, Install);
+        var refusal = await Assert.ThrowsAsync<InvalidOperationException>(() => SendAsync(later, Install));
+        Assert.Contains("set the option Schema", refusal.Message);
+        Assert.Equal(2, (await SweepAsync()).Count);
     }
 
     [Fact]

@@ -73,13 +73,9 @@ public class RunnerPolicyOnExtension(ExtensionEdition edition) : RunnerPolicyTes
         try
         {
             Assert.Contains("needs 3.0 or later", await Refusal("old"));
-            Assert.Contains("Set Schema", await Refusal(null));
-            await Runner(Reserves, settings: $"Search Path='{Edition.Quoted}, old, public'").HandleAsync(Order(1));
-            Assert.Contains("My.Inbox", Assert.Single(Lines("second inbox")));
-            // The warning's remedy silences it, and the message is still a duplicate.
+            Assert.Contains("set the option Schema", await Refusal(null));
             await Runner(Reserves, options => options.Schema = Edition.Schema, "Search Path='old, public'")
                 .HandleAsync(Order(1));
-            Assert.Single(Lines("second inbox"));
             Assert.Equal("1", await Server.OrdersAsync(Name));
         }
         finally

@@ -48,6 +48,33 @@ public class StartCheckTests(ChangingEdition edition) : VerdictsBase(edition), I
     }
 
     [Fact]
+    public async Task An_own_loop_takes_the_only_inbox_on_its_search_path()
+    {
+        await using var both = NpgsqlDataSource.Create($"{Server.Name};Search Path='second, {Edition.Quoted}, public'");
+        await using var one = NpgsqlDataSource.Create($"{Server.Name};Search Path='{Edition.Quoted}, public'");
+        await Ask("CREATE SCHEMA second; CREATE FUNCTION second.idem_version() RETURNS text RETURN '3.0.0'");
+        try
+        {
+            var refused = Consumer(Reserves, options => options.Schema = null, both);
+            var result = await refused.HandleAsync(Message("a"));
+            Assert.Equal((Verdict.Retry, ""), (result.Verdict, await Orders()));
+            Exception[] errors =
+            [
+                result.Error!, await Assert.ThrowsAsync<InvalidOperationException>(() => refused.RetryDueAsync()),
+                await Assert.ThrowsAsync<PostgresException>(() => both.ProcessAsync(new("a", Name), Nothing)),
+            ];
+            Assert.All(errors, error => Assert.Contains($"'{Edition.Schema}', 'second'; set the option Schema", error.Message));
+
+            var consumer = Consumer(Reserves, options => options.Schema = null, one);
+            Assert.Equal((Verdict.Ack, 0), ((await consumer.HandleAsync(Message("a"))).Verdict, await consumer.RetryDueAsync()));
+        }
+        finally
+        {
+            await Ask("DROP SCHEMA second CASCADE");
+        }
+    }
+
+    [Fact]
     public async Task A_consumer_claims_nothing_until_it_has_its_grants()
     {
         var role = $"app_{Guid.NewGuid():N}";

@@ -18,10 +18,10 @@ internal sealed class OldInboxException(string message) : InvalidOperationExcept
 // An inbox, as the catalog describes it. Finding it needs no grant, and works in every release.
 //
 // Forbidden: those of the needed functions that this role may not call, or null.
-internal sealed record Installation(string Schema, bool IsVisible, bool IsPortable, string? Release, string? Forbidden)
+internal sealed record Installation(string Schema, bool IsOnPath, bool IsPortable, string? Release, string? Forbidden)
 {
     private const string Query = """
-        SELECT nspname::text, pg_function_is_visible(p.oid), e.oid IS NULL,
+        SELECT nspname::text, nspname = ANY (current_schemas(false)), e.oid IS NULL,
             coalesce(extversion, substring(pg_get_functiondef(p.oid) FROM '''([0-9]+[.][0-9]+)')),
             (SELECT string_agg(DISTINCT f.proname || '()', ', ') FROM pg_proc f
              WHERE f.pronamespace = n.oid AND f.proname = ANY (string_to_array($2, ' ')::name[])
@@ -29,7 +29,7 @@ internal sealed record Installation(string Schema, bool IsVisible, bool IsPortab
         FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
             LEFT JOIN pg_extension e ON extname = 'idem_inbox' AND extnamespace = n.oid
         WHERE proname = 'idem_version' AND pronargs = 0 AND nspname !~ '^pg_temp_' AND nspname = coalesce($1, nspname)
-        ORDER BY 2 DESC, 1
+        ORDER BY 1
         """;
 
     private const string MessageFunctions = "idem_claim idem_claim_retry idem_claim_in_order idem_set_key idem_finish " +
@@ -43,29 +43,24 @@ internal sealed record Installation(string Schema, bool IsVisible, bool IsPortab
 
     private static readonly ConcurrentDictionary<(string Pool, string? Schema, Needs Needs), bool> Passed = [];
 
-    // Whether the database has another inbox, so that the search path has chosen this one.
-    public bool HasRival { get; private init; }
-
-    public bool IsBesideExtension { get; private init; }
-
-    // Returns the inbox in the given schema, or else on the search path, or else the database's only one.
-    // Otherwise, it returns why there is none. Throws OldInboxException, whose text begins with the subject.
+    // Returns the inbox in the given schema, or else the database's only one. Otherwise, it returns why there is
+    // none. Throws OldInboxException, whose text begins with the subject.
+    //
+    // followsPath: for an own loop, whose claims leave the choice to the search path.
     public static async Task<(Installation? Inbox, string? Refusal)> FindAsync(
-        NpgsqlConnection connection, string? schema, Needs needs, string subject, CancellationToken cancellation)
+        NpgsqlConnection connection, string? schema, Needs needs, string subject, CancellationToken cancellation,
+        bool followsPath = false)
     {
         var found = await ListAsync(connection, schema, needs, cancellation);
         if (found is [])
             return (null, $"{subject}: there is no inbox in {(schema == null ? "the database" : $"'{schema}'")}. " +
                 "Install idem_inbox, or check the connection string and Schema.");
-        if (found is [{ IsVisible: false }, _, ..])
-            return (null, $"{subject}: the database has several inboxes, in " +
-                $"{string.Join(", ", found.Select(inbox => $"'{inbox.Schema}'"))}. Set Schema.");
+        if (followsPath && found.FindAll(inbox => inbox.IsOnPath) is [_] onPath)
+            found = onPath;
+        if (found.Count > 1)
+            return (null, $"{subject}: {Several(found)}.");
         found[0].RequireVersion(subject);
-        return (found[0] with
-        {
-            HasRival = found.Count > 1,
-            IsBesideExtension = found.Count > 1 && found.Exists(inbox => !inbox.IsPortable),
-        }, null);
+        return (found[0], null);
     }
 
     // For a caller that has no start. It costs a query until it has passed once for this pool. A missing
@@ -79,7 +74,12 @@ internal sealed record Installation(string Schema, bool IsVisible, bool IsPortab
         var found = await ClaimErrors.MarkAsync(ListAsync(connection, claim.Schema, needs, cancellation));
         if (found is [])
             return;
-        var inbox = found.Find(each => claim.Schema != null || each.IsVisible) ?? throw NotOnSearchPath(found);
+        var inbox = found.FindAll(each => claim.Schema != null || each.IsOnPath) switch
+        {
+            [] => throw NotOnSearchPath(found),
+            [var only] => only,
+            var several => throw Unavailable(Several(several), PostgresErrorCodes.AmbiguousFunction),
+        };
         inbox.RequireVersion($"Consumer '{claim.Consumer}' cannot claim");
         inbox.RequireGrants();
         Passed[key] = true;
@@ -92,10 +92,21 @@ internal sealed record Installation(string Schema, bool IsVisible, bool IsPortab
                 $"permission denied. Call idem_grant(role, 'application'), because this role cannot execute {Forbidden}.");
     }
 
-    // It has the type and the code of the error that the claim would raise, which does not name the remedy.
-    private static PostgresException NotOnSearchPath(List<Installation> found) => new PostgresException(
-        $"no inbox is on the search path. Set Schema to {string.Join(" or ", found.Select(inbox => $"'{inbox.Schema}'"))}, " +
-        "on the claim if you create it, or else with AddIdemInbox()", "ERROR", "ERROR", PostgresErrorCodes.UndefinedFunction).Mark();
+    // A guess could be the newer, empty inbox, which would process old messages again.
+    private static string Several(List<Installation> found) =>
+        $"there are inboxes in the schemas {Schemas(found, ", ")}; set the option Schema to the one that has your messages";
+
+    // It has the code of the error that the claim would raise, which does not name the remedy.
+    private static PostgresException NotOnSearchPath(List<Installation> found) => Unavailable(
+        $"no inbox is on the search path. Set Schema to {Schemas(found, " or ")}, " +
+        "on the claim if you create it, or else with AddIdemInbox()", PostgresErrorCodes.UndefinedFunction);
+
+    // As an error of the claim, it counts against no message.
+    private static PostgresException Unavailable(string message, string code) =>
+        new PostgresException(message, "ERROR", "ERROR", code).Mark();
+
+    private static string Schemas(List<Installation> found, string separator) =>
+        string.Join(separator, found.Select(inbox => $"'{inbox.Schema}'"));
 
     private static async Task<List<Installation>> ListAsync(
         NpgsqlConnection connection, string? schema, Needs needs, CancellationToken cancellation)

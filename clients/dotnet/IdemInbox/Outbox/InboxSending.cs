@@ -21,7 +21,7 @@ public static class InboxSending
     /// <param name="body">At most 16 MB. Null sends none, as in a Kafka tombstone.</param>
     /// <param name="headers">A JSON object; see <see cref="InboxHeaders.ToJson"/>.</param>
     /// <param name="properties">The publisher gets these with the message.</param>
-    /// <param name="schema">The inbox's schema. Null uses the search path, or else the database's only inbox.</param>
+    /// <param name="schema">The inbox's schema. It is needed only if the database has several inboxes.</param>
     /// <param name="cancellation">Cancels the statement.</param>
     /// <exception cref="InvalidOperationException">No transaction is open.</exception>
     public static async Task<Guid> SendAsync(
@@ -45,18 +45,16 @@ public static class InboxSending
                 "The property IdName needs an incoming message, so use it with a handler's Outbox.", nameof(properties));
         headers = OutgoingHeaders.Encode(
             destination, headers, properties, idempotencyKey: properties?.IsEffect == true ? $"{Guid.NewGuid()}" : null);
-        NpgsqlParameter[] Message() => [Sql.Text(sender), Sql.Text(destination), Sql.Bytes(body), Sql.Jsonb(headers)];
+        NpgsqlParameter[] message = [Sql.Text(sender), Sql.Text(destination), Sql.Bytes(body), Sql.Jsonb(headers)];
 
         var isPlain = NpgsqlInternals.IsInTransaction(connection) && !Claimant.MayBeSaved(connection);
-        var inbox = RequestInbox.Recall(connection, schema);
         try
         {
-            if (isPlain && inbox != null
-                && await TryEnqueueAsync(connection, inbox, checksPath: schema == null, Message(), cancellation) is { } id)
-                return id;
-            if (schema == null || inbox == null)
-                inbox = await RequestInbox.FindAsync(connection, sender, schema, cancellation);
-            return await SendAsClaimantAsync(connection, inbox, Message(), cancellation);
+            var inbox = await RequestInbox.FindAsync(connection, sender, schema, cancellation);
+            return isPlain
+                ? (Guid)(await connection.ScalarAsync(
+                    $"SELECT {Sql.Prefix(inbox)}idem_enqueue($1, $2, $3, $4)", message, cancellation))!
+                : await SendAsClaimantAsync(connection, inbox, message, cancellation);
         }
         catch (PostgresException)
         {
@@ -67,20 +65,6 @@ public static class InboxSending
 
     internal static bool LackedTransaction(Exception error) =>
         error.Find<InvalidOperationException>()?.Data.Contains(NoTransactionKey) == true;
-
-    // Returns null if the search path now leads to another inbox, which was installed meanwhile.
-    private static async Task<Guid?> TryEnqueueAsync(
-        NpgsqlConnection connection, string schema, bool checksPath, NpgsqlParameter[] message,
-        CancellationToken cancellation)
-    {
-        var prefix = Sql.Prefix(schema);
-        var enqueue = $"SELECT {prefix}idem_enqueue($1, $2, $3, $4)";
-        return await (checksPath
-            ? connection.ScalarAsync(
-                $"{enqueue} WHERE coalesce(to_regprocedure('idem_version()') = to_regprocedure($5), true)",
-                [.. message, Sql.Text($"{prefix}idem_version()")], cancellation)
-            : connection.ScalarAsync(enqueue, message, cancellation)) as Guid?;
-    }
 
     // Also works in a handler that has changed its role.
     private static async Task<Guid> SendAsClaimantAsync(

@@ -129,7 +129,8 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable, IHasInbox
     /// The first message does this too.
     /// </summary>
     /// <exception cref="InvalidOperationException">
-    /// There is no inbox, or it is too old, or a running runner has this consumer and another handler.
+    /// There is no inbox, or it is too old, or there are several and no Schema, or a running runner has this
+    /// consumer and another handler.
     /// </exception>
     /// <exception cref="RunnerStoppingException">The runner was stopped meanwhile.</exception>
     public Task StartAsync(CancellationToken cancellation = default) =>

@@ -5,7 +5,7 @@ namespace IdemInbox;
 
 // What a runner finds out before it takes messages.
 internal sealed class Readiness(
-    Transactions transactions, string consumer, InboxRunnerOptions options, Lifetime lifetime, RunnerLog log)
+    Transactions transactions, string consumer, InboxRunnerOptions options, Lifetime lifetime)
 {
     private volatile bool isPortable;
 
@@ -57,16 +57,13 @@ internal sealed class Readiness(
     private Task<T> PersistAsync<T>(DatabaseWork<T> work, CancellationToken waiting) =>
         lifetime.PersistAsync(() => transactions.UseAsync(work, lifetime.Stopping), waiting);
 
-    private void Accept((Installation? Inbox, string? Refusal) found)
-    {
+    private void Accept((Installation? Inbox, string? Refusal) found) =>
         Schema = found.Inbox?.Schema ?? throw new InvalidOperationException(found.Refusal);
-        if (found.Inbox.IsBesideExtension)
-            log.ReportOnce(RunnerEvent.SecondInbox, Schema);
-    }
 
+    // Only an own loop has no schema here.
     private async Task<Installation> RequireAsync(NpgsqlConnection connection, string? schema, CancellationToken cancellation)
     {
-        var (inbox, refusal) = await Installation.FindAsync(connection, schema, Needs, Subject, cancellation);
+        var (inbox, refusal) = await Installation.FindAsync(connection, schema, Needs, Subject, cancellation, followsPath: true);
         inbox?.RequireGrants();
         return inbox ?? throw new InvalidOperationException(refusal);
     }
