@@ -11,7 +11,7 @@ internal sealed class InboxTrace : IDisposable
     public static readonly Meter Meter = new("IdemInbox");
 
     private const string ParentHeader = "traceparent", StateHeader = "tracestate";
-    private const string SpanName = "idem_inbox.process", ErrorTag = "error.type";
+    private const string SpanName = "idem_inbox.process", ErrorTag = "error.type", VerdictTag = "idem_inbox.verdict";
 
     private static readonly ActivitySource Source = new("IdemInbox");
     private static readonly Counter<long> Messages =
@@ -68,8 +68,20 @@ internal sealed class InboxTrace : IDisposable
     public static void Count(string consumer, Verdict verdict)
     {
         if (Verdicts.Enabled)
-            Verdicts.Add(1, new(ConsumerTag, consumer), new("idem_inbox.verdict", verdict.ToString()));
+            Verdicts.Add(1, new(ConsumerTag, consumer), new(VerdictTag, verdict.ToString()));
     }
+
+    // Only the verdict Dead has a state, which is spelled as in idem_attention.
+    public static void Count(PendingMessage pending, Verdict verdict)
+    {
+        if (verdict == Verdict.Dead)
+            CountDead(pending.Consumer, pending.WillBeRetried);
+        else
+            Count(pending.Consumer, verdict);
+    }
+
+    public static void CountDead(string consumer, bool willBeRetried) => Verdicts.Add(1, new(ConsumerTag, consumer),
+        new(VerdictTag, nameof(Verdict.Dead)), new("idem_inbox.state", willBeRetried ? "retrying" : "parked"));
 
     public void Fail(Exception error) => Fail(activity, error);
 

@@ -69,6 +69,7 @@ internal sealed class LetterStore(ITransactions transactions, string consumer, s
         else if (pending.HasValidId)
         {
             stored = await StoreWholeAsync(pending, reason, error, cancellation);
+            pending.WillBeRetried = stored == true && error != null && error.Kind() != ErrorKind.Invalid;
             stored ??= await UnlessInvalidAsync(ParkAsync(pending, reason, error, cancellation));
             if (error == null && stored != null)
                 return new(Verdict.Dead, Outcome.Mismatch);

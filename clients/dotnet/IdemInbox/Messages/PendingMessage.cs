@@ -45,6 +45,9 @@ internal sealed class PendingMessage(ConsumedMessage message, string consumer, I
     // The latest error of a transaction that had claimed this message.
     public Exception? Error { get; set; }
 
+    // Whether its failure was stored with a time for the next try.
+    public bool WillBeRetried { get; set; }
+
     public bool HasUsedOutbox { get; set; }
 
     public object? Value { get; set; }

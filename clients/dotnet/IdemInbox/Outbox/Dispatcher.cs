@@ -173,7 +173,7 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
         if (answer == null)
             return false;
         foreach (var failed in round.Failed.Where(each => answer.Parked.Contains(each.Try.Message)))
-            destinations.LogParking(failed);
+            destinations.NoteParking(failed);
         foreach (var lease in round.Renewing)
             (lease.RenewedAt, lease.IsLost) = (askedAt, answer.Lost.Contains(lease.Stored.Id));
         if (round.MeasuresAge)

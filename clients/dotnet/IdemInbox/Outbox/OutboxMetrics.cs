@@ -10,7 +10,11 @@ namespace IdemInbox;
 /// </param>
 public sealed record OutboxMetrics(
     OutboxCounts Publishing, IReadOnlyDictionary<string, OutboxCounts> Effects, long Dropped,
-    double? OldestUnsentSeconds);
+    double? OldestUnsentSeconds)
+{
+    /// <summary>How many of the failed publishes and effects were parked, and so are not tried again.</summary>
+    public long Parked { get; init; }
+}
 
 /// <summary>A message that is tried again counts once for each try.</summary>
 public readonly record struct OutboxCounts(long Succeeded, long Failed);

@@ -11,6 +11,8 @@ internal sealed class Tally(string sender, IEnumerable<string> effects)
         "idem_inbox.outbox.effects", "{message}", "Tries of effects by consumer, outcome and effect.");
     private static readonly Counter<long> Drops = InboxTrace.Meter.CreateCounter<long>(
         "idem_inbox.outbox.dropped", "{message}", "Published messages that no queue has taken.");
+    private static readonly Counter<long> Parkings = InboxTrace.Meter.CreateCounter<long>(
+        "idem_inbox.outbox.parked", "{message}", "Failed publishes and effects that are not tried again.");
     private static readonly Gauge<double> OldestUnsent = InboxTrace.Meter.CreateGauge<double>(
         "idem_inbox.outbox.oldest_unsent", "s", "The age of a consumer's oldest unsent message.");
 
@@ -19,13 +21,13 @@ internal sealed class Tally(string sender, IEnumerable<string> effects)
     private readonly Dictionary<string, OutboxCounts> byEffect =
         effects.ToDictionary(name => name, _ => default(OutboxCounts));
     private OutboxCounts publishing;
-    private long dropped;
+    private long dropped, parked;
     private double? oldestUnsentSeconds;
 
     public OutboxMetrics Snapshot()
     {
         lock (gate)
-            return new(publishing, byEffect.ToDictionary(), dropped, oldestUnsentSeconds);
+            return new(publishing, byEffect.ToDictionary(), dropped, oldestUnsentSeconds) { Parked = parked };
     }
 
     // effect: null for a publish.
@@ -55,6 +57,13 @@ internal sealed class Tally(string sender, IEnumerable<string> effects)
         lock (gate)
             dropped++;
         Drops.Add(1, consumer);
+    }
+
+    public void CountParked()
+    {
+        lock (gate)
+            parked++;
+        Parkings.Add(1, consumer);
     }
 
     public void NoteOldestUnsent(double? seconds)

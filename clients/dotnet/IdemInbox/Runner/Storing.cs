@@ -55,20 +55,19 @@ internal sealed class Storing(Service service, PendingMessages messages)
     // Without an error, the message is a mismatch. False if it turns out to have been processed.
     public async Task<bool> FailAsync(PendingMessage pending, Exception? error, CancellationToken waiting)
     {
-        var (id, retry) = (pending.Message.Id, error != null && error.Kind() != ErrorKind.Invalid);
         var stored = await lifetime.PersistAsync(async () => pending.IsLetter
-            ? await FailLetterAsync(pending, error!, retry)
+            ? await FailLetterAsync(pending, error!)
             : (await Letters.StoreAsync(pending, error, lifetime.Aborting)).Verdict == Verdict.Dead,
             waiting);
-        InboxTrace.Count(pending.Consumer, stored ? Verdict.Dead : Verdict.Ack);
+        InboxTrace.Count(pending, stored ? Verdict.Dead : Verdict.Ack);
         var happened = (stored, error) switch
         {
             (false, _) => RunnerEvent.ProcessedDespiteError,
             (_, null) => RunnerEvent.Mismatch,
-            _ when retry && !pending.IsLastTry => RunnerEvent.WillRetry,
+            _ when pending.WillBeRetried => RunnerEvent.WillRetry,
             _ => RunnerEvent.Parked,
         };
-        service.Log.Report(happened, error, id);
+        service.Log.Report(happened, error, pending.Message.Id);
         return stored;
     }
 
@@ -127,15 +126,20 @@ internal sealed class Storing(Service service, PendingMessages messages)
 
     public async Task ParkAgainAsync(Letter letter, RunnerEvent why, Exception? error)
     {
-        if (await Letters.FailAgainAsync(letter.Message.Id, letter.Reason, retry: false, null, lifetime.Aborting))
-            service.Log.Report(why, error, letter.Message.Id);
+        if (!await Letters.FailAgainAsync(letter.Message.Id, letter.Reason, retry: false, null, lifetime.Aborting))
+            return;
+        InboxTrace.CountDead(service.Name, willBeRetried: false);
+        service.Log.Report(why, error, letter.Message.Id);
     }
 
-    private async Task<bool> FailLetterAsync(PendingMessage pending, Exception error, bool retry)
+    private async Task<bool> FailLetterAsync(PendingMessage pending, Exception error)
     {
-        var (message, reason) = (pending.Message, error.Describe());
+        var (message, reason, retry) = (pending.Message, error.Describe(), error.Kind() != ErrorKind.Invalid);
         if (await Letters.FailAgainAsync(message.Id, reason, retry, error.DelayInLoop(pending.TryNumber), lifetime.Aborting))
+        {
+            pending.WillBeRetried = retry && !pending.IsLastTry;
             return true;
+        }
         if (!ClaimTransaction.WasEnded(error))
             return false;
         // The handler's own commit has settled the letter, perhaps with only a part of the work.
@@ -148,7 +152,7 @@ internal sealed class Storing(Service service, PendingMessages messages)
         CancellationToken waiting)
     {
         var substitute = await lifetime.PersistAsync(park, waiting);
-        InboxTrace.Count(service.Name, Verdict.Dead);
+        InboxTrace.CountDead(service.Name, willBeRetried: false);
         service.Log.Report(why, error, why == RunnerEvent.ParkedBehindAttempt ? message.Id : substitute);
     }
 }

@@ -70,7 +70,7 @@ def test_a_message_that_is_deleted_during_its_call_is_not_logged_as_parked(world
     expect(runner.logged("parked"), [])
 
 
-@scenario(only=["python", "node"], any_edition=True, since="3.1")
+@scenario(any_edition=True, since="3.1")
 def test_the_metrics_tell_a_parked_message_from_one_that_is_tried_again(world: World) -> None:
     mailer = Mailer({"unkeyed": Raise("invalid"), "keyed": Raise("invalid"),
                      "delayed": Raise("later")})
