@@ -1,10 +1,12 @@
 """A broker that refuses, blocks or is away."""
 import re
+import subprocess
 from contextlib import contextmanager
 from itertools import product
 
 import pika
 import pytest
+from manual import example
 from queues import Queue, broker, channel, column, database, enqueue, first_arrivals, rabbitmqctl
 from services import LANGUAGES, PORT
 from waiting import TIMEOUT, eventually, wait_until
@@ -17,6 +19,18 @@ def memory_alarm():
         yield
     finally:
         rabbitmqctl("set_vm_memory_high_watermark", "0.6")
+
+
+def test_the_guide_for_dotnet_declares_the_queue_of_its_event():
+    subprocess.run(example("docs/packages/dotnet.md", "queue"), shell=True, check=True)
+
+    def is_declared():  # the import ends after the command
+        try:
+            return broker.channel().queue_declare("stock.reserved", passive=True)
+        except pika.exceptions.ChannelClosedByBroker:
+            return False
+
+    wait_until(is_declared)
 
 
 def test_a_refused_message_has_the_reason_and_delays_no_other(language, publisher, start):
