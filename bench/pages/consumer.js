@@ -41,14 +41,15 @@ const libraries = {
 
   drizzle(connectionString) {
     const { sql } = require('drizzle-orm');
-    const db = require('drizzle-orm/node-postgres').drizzle(new Pool({ connectionString }));
+    const pool = new Pool({ connectionString });
+    const db = require('drizzle-orm/node-postgres').drizzle(pool);
     const work = (tx, id) => tx.execute(sql`INSERT INTO shipment VALUES (${id})`);
     const withTable = (id) => db.transaction(async (tx) => {
       const { rowCount } = await tx.execute(
         sql`INSERT INTO tuned_inbox VALUES (${id}::uuid, now(), 1) ON CONFLICT DO NOTHING`);
       if (rowCount) await work(tx, id);
     });
-    return { db, work, withTable };
+    return { db: pool, work, withTable };
   },
 
   kysely(connectionString) {
@@ -98,7 +99,10 @@ const libraries = {
 async function main(library, ...urls) {
   const targets = await Promise.all(urls.map(async (url) => {
     const { db, work, withTable } = await libraries[library](url);
-    return url.endsWith('/tuned') ? withTable : (id) => once(db, id, 'inventory', (tx) => work(tx, id));
+    return url.endsWith('/tuned') ? withTable : (id) => {
+      globalThis.pool = db; // the name in Drizzle's lines
+      return once(db, id, 'inventory', (tx) => work(tx, id));
+    };
   }));
   for await (const line of readline.createInterface({ input: process.stdin })) {
     const [target, ...ids] = line.split(' ');

@@ -230,7 +230,7 @@ DAYS = [
     Day("a SQL error is swallowed after the completion",
         begin(healthy, mistake(swallow(sql_error))), needs="begin",
         silent="lost", sentence="a SQL error after the completion, COMMIT rolls back",
-        noticed_by=("kysely", "spring")),
+        noticed_by=("kysely", "prisma8", "spring")),
     Day("a write precedes the claim", steps(*[begin(debit, once(credit))] * 2), needs="begin",
         silent="doubled", sentence="before the claim"),
     Day("a UUID comes in both cases",

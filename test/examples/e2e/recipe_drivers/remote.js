@@ -3,6 +3,9 @@
 
 const lines = require('node:readline').createInterface({ input: process.stdin })[Symbol.asyncIterator]();
 
+// What a parser makes of a large number, and of a field that is absent.
+const ODD_IDS = new Map([['rounded', 2 ** 63], ['missing', undefined]]);
+
 const answer = console.log;
 console.log = console.error; // a library's notices are no answers
 
@@ -25,7 +28,7 @@ module.exports = function serve(own, LostClaim) {
       if (verb === 'stray') failAfter(Number(argument), handle).catch(console.error);
       if (verb === 'return' || verb === 'stray') return;
       if (verb === 'fail') throw new Error('the work fails');
-      answer(await commands[verb](argument === 'rounded' ? 2 ** 63 : argument, handle, block).then((result) => {
+      answer(await commands[verb](ODD_IDS.has(argument) ? ODD_IDS.get(argument) : argument, handle, block).then((result) => {
         if (verb === 'once') console.error('returned', result);
         return 'ok';
       }, (error) => {

@@ -1,8 +1,9 @@
 // The driver of a snippet for Node.js, given what its ORM does differently.
 'use strict';
 
-// begin() opens the ORM's transaction. Within one, the snippet gets joined(tx) in place of db, so only its inner lines take effect.
-module.exports = function serve({ db, snippet, begin, joined, sqlState, ...own }) {
+// begin() opens the ORM's transaction. Within one, the snippet gets joined(tx) in place of db. That is the open
+// transaction where the page allows it. Elsewhere, only the inner lines take effect, as if a reader had pasted them.
+module.exports = function serve({ db, snippet, begin, joined, sqlState, lostStates = ['P0002'], ...own }) {
   async function once(id, tx, block) {
     let working;
     try {
@@ -13,6 +14,6 @@ module.exports = function serve({ db, snippet, begin, joined, sqlState, ...own }
     return Boolean(working);
   }
 
-  const lostClaim = { [Symbol.hasInstance]: (error) => sqlState(error) === 'P0002' };
+  const lostClaim = { [Symbol.hasInstance]: (error) => lostStates.includes(sqlState(error)) };
   require('./remote')({ ...own, once, begin: (_, __, block) => begin(block) }, lostClaim).then(() => process.exit());
 };
