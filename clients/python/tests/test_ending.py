@@ -1,11 +1,15 @@
 """A handler that ends its own transaction."""
+import asyncio
+import contextlib
+
 import django.db
 import psycopg
 import pytest
 
+from callbacks import nothing
 from drivers import Django, resolved
 from idem_inbox import InvalidMessage, Message, UsageError
-from idem_inbox.psycopg import Inbox, Runner
+from idem_inbox.psycopg import AsyncInbox, Inbox, Runner
 from servers import APP, SCHEMA
 
 WRITE = "INSERT INTO effect VALUES ('a')"
@@ -28,6 +32,44 @@ def test_an_inbox_parks_it_until_it_uses_a_savepoint(driver, world):
     world.execute("SELECT idem_replay($consumer)")
     assert driver.run(inbox.retry_due(driver.callback(handler))) == 1
     assert world.effects() == ["a"]
+
+
+def test_a_write_after_a_rollback_is_refused(driver, world, call):
+    async def handler(tx, _message):
+        await resolved(driver.execute(tx, "ROLLBACK"))
+        with contextlib.suppress(Exception):
+            await resolved(driver.execute(tx, WRITE))
+        raise ConnectionError
+
+    assert call("process", Message("a", "body"), handler).state == "parked"
+    assert world.effects() == []
+    assert call("process", Message("b"), nothing).outcome == "claimed"
+
+
+def test_a_task_that_waits_behind_a_rollback_is_refused(world):
+    async def handler(tx, _message):
+        await asyncio.gather(tx.execute("ROLLBACK"), tx.execute(WRITE))
+
+    async def main():
+        async with await psycopg.AsyncConnection.connect(APP, autocommit=True) as connection:
+            inbox = AsyncInbox(connection, world.consumer, schema=SCHEMA)
+            return await inbox.process(Message("a", "body"), handler)
+
+    assert (asyncio.run(main()).state, world.effects()) == ("parked", [])
+
+
+@pytest.mark.parametrize("driver", ["django-extension"], indirect=True)
+def test_a_handler_may_add_an_execute_wrapper_for_good(driver, call):
+    def wrapper(execute, *arguments):
+        return execute(*arguments)
+
+    async def handler(tx, _message):
+        tx.execute_wrappers.append(wrapper)
+
+    call("process", Message("a"), handler)
+    wrappers = django.db.connections[driver.edition].execute_wrappers
+    assert wrappers == [wrapper]
+    wrappers.clear()
 
 
 async def end(driver, tx, method):

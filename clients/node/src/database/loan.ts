@@ -83,11 +83,17 @@ export class Loan {
     return connection;
   }
 
+  /** Without a connection that the package can watch, it only calls the handler. */
+  guardHandler<T>(handler: () => Promise<T>): Promise<T> {
+    return this.connection?.guardHandler(handler) ?? handler();
+  }
+
   /** Stands in for the client's release(). */
   giveBack(isFaulty: boolean): void {
     const { held } = this;
     if (!held) return;
     this.held = undefined;
+    held.connection.liftGuard();
     if (!isFaulty && held.connection.isReusable) held.release();
     else this.settle(isFaulty ? this.destroy(held, true) : this.giveBackIfRecovered(held));
   }

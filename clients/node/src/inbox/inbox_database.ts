@@ -58,7 +58,7 @@ export class InboxDatabase<Tx> extends Database<Tx> {
 
   /** The first transaction also checks the inbox's version and the role's grants. */
   override commit<T>(
-    work: (tx: Tx, confirmation: Confirmation, queryFirst: QueryFirst) => Promise<T>,
+    work: (tx: Tx, confirmation: Confirmation, queryFirst: QueryFirst, loan: Loan) => Promise<T>,
     { queriesFirst, conflicts = new Conflicts(), hasCommitted }: TryOptions = {},
   ): Promise<T> {
     return conflicts.repeat(async () => {
@@ -68,7 +68,7 @@ export class InboxDatabase<Tx> extends Database<Tx> {
         const queryFirst: QueryFirst = (text, ...values) => this.queryFirst(loan, tx, text, values);
         if (loan.leftoverCheck && !queriesFirst) await queryFirst('SELECT 1');
         if (!this.installation) await this.check(tx);
-        const result = await lend(tx, (lent) => work(lent, confirmation, queryFirst));
+        const result = await lend(tx, (lent) => work(lent, confirmation, queryFirst, loan));
         await confirmation.prepare((text) => this.query(tx, text));
         return result;
       };

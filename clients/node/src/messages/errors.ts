@@ -17,6 +17,7 @@ const JOB_MOVED = ['DelayedError', 'WaitingError', 'WaitingChildrenError'];
 const SHORTEST_DELAY_MS = 500;
 /** So many tries of a message may ask for less than that. */
 const QUICK_TRIES = 10;
+export const ENDED = 'the handler ended the transaction';
 export const NO_COMMIT = 'a handler must not commit or roll back';
 export const LEFT_OPEN = "the pool's connection stays in a transaction; only tryOnce() may run inside a test's";
 export const NOT_AWAITED = 'a query that the handler did not await aborted the transaction';
@@ -70,7 +71,7 @@ export class DatabaseUnavailable extends Error {
 
 /** Part of the handler's work may have taken effect. */
 export class TransactionEnded extends Error {
-  constructor(message = 'the handler ended the transaction', options?: ErrorOptions) {
+  constructor(message = ENDED, options?: ErrorOptions) {
     super(message, options);
   }
 }

@@ -4,6 +4,10 @@ from dataclasses import dataclass
 
 # The others are the same runners on another adapter.
 PLAIN_RUNNERS = ("python", "asyncio", "node", "dotnet")
+# .NET lends a bare connection, which outlasts its transaction.
+SEEING_THE_END = ("python", "asyncio", "psycopg-pool", "asyncio-pool", "sqlalchemy",
+                  "sqlalchemy-async", "asyncpg", "django", "django-pool", "node", "kysely",
+                  "drizzle", "prisma")
 
 
 def _is_at_least(version: str, oldest: str | None) -> bool:

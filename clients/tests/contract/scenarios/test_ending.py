@@ -1,5 +1,8 @@
 """Which handlers that end their transaction are parked at once, and which are retried."""
+from contextlib import suppress
+
 from harness import Raise, StepFailed, eventually, expect, finish, scenario
+from harness.reach import SEEING_THE_END
 
 
 def does(*steps):
@@ -22,12 +25,48 @@ def test_a_handler_that_goes_on_after_its_transaction_is_parked(world):
                 "commits and sends": does("COMMIT", "send"),
                 "returns": does("ROLLBACK"),
                 "sends": does("ROLLBACK", "send"),
+                "chains and sends": does("ROLLBACK AND CHAIN", "send"),
                 "begins and sends": does("ROLLBACK", "BEGIN", "send")}
     runner = world.start(handlers)
     finish(map(runner.handle, handlers))
     expect(world.letters(), dict.fromkeys(handlers, "parked"))
     expect((len(runner.tries), world.effects(), world.unsent("destination")),
            (len(handlers), [], {}))
+
+
+@scenario(quick=True, only=SEEING_THE_END, any_edition=True, since="3.1")
+def test_a_connection_refuses_statements_after_its_transaction(world):
+    write = "INSERT INTO effect VALUES ('after the end')"
+
+    def hides(attempt):
+        for statement in ("ROLLBACK", write, write):
+            with suppress(StepFailed):
+                attempt.sql(statement)
+        raise Raise()
+
+    world.retry_at_once()
+    handlers = {"fails": does("ROLLBACK", write, Raise()), "hides": hides}
+    runner = world.start(handlers, slots=1)
+    finish(map(runner.handle, handlers))
+    content = {"body": "", "headers": {}, "redelivered": False}
+    looped = {f"{name} in a loop": handler for name, handler in handlers.items()}
+    handlers |= looped
+    expect([runner.call("process", id=name, **content).wait() for name in looped], ["dead"] * 2)
+    runner.handle("healthy").wait()
+    expect((world.effects(), len(runner.tries)), (["healthy"], len(handlers) + 1))
+    expect(world.letters("state = 'parked' AND error ~ 'ended the'"), dict.fromkeys(handlers, True))
+
+
+@scenario(adapters=True, any_edition=True)
+def test_a_handler_may_go_on_from_a_savepoint_after_an_error(world):
+    def handler(attempt):
+        attempt.sql("SAVEPOINT work")
+        with suppress(StepFailed):
+            attempt.sql("SELECT 1 / 0")
+        does("ROLLBACK TO work", "INSERT INTO effect VALUES ('b')")(attempt)
+
+    world.start(handler).handle("a").wait()
+    expect((world.effects(), world.letters()), (["a", "b"], {}))
 
 
 @scenario(adapters=True, any_edition=True)
@@ -54,7 +93,7 @@ def test_a_send_under_another_message_keeps_the_error_of_the_server(world):
 def test_a_handlers_own_2d000_is_not_taken_for_the_guards(world):
     def handler(attempt):
         if attempt.try_number == 1:
-            does("ROLLBACK", "CALL public.fail('2D000')")(attempt)
+            does("ROLLBACK; CALL public.fail('2D000')")(attempt)
 
     world.start(handler).handle("a").wait()
     expect(world.letters(), {"a": "retrying"})
@@ -67,12 +106,13 @@ def test_a_handlers_own_2d000_is_not_taken_for_the_guards(world):
 def test_a_parked_message_keeps_the_handlers_error(world):
     def wraps(attempt):
         try:
-            does("ROLLBACK", "send")(attempt)
+            does("ROLLBACK AND CHAIN", "send")(attempt)
         except StepFailed:
             raise Raise("last", within="cause") from None
 
     world.tighten()
-    handlers = {"commits": does("COMMIT"), "sends": does("ROLLBACK", "send"), "wraps": wraps}
+    handlers = {"commits": does("COMMIT"), "sends": does("ROLLBACK AND CHAIN", "send"),
+                "wraps": wraps}
     finish(map(world.start(handlers).handle, handlers))
     expect(world.letters(), dict.fromkeys(handlers, "parked"))
     parts = ["ended the", "did not complete", "holds no claim", "outer"]

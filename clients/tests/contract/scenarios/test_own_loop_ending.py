@@ -19,22 +19,21 @@ def process(runner: Runner, message_id: str) -> str:
 @scenario(quick=True, only=RUNNERS)
 def test_an_own_loop_parks_a_handler_that_goes_on_after_its_transaction(world: World) -> None:
     def goes_on(attempt: Callback) -> None:
-        attempt.sql("ROLLBACK")
+        # With the chain, only the server can tell that the claim is gone.
+        attempt.sql("ROLLBACK AND CHAIN")
         attempt.sql(WRITE.format(attempt.id))
-        if attempt.id == "begins and sends":
-            attempt.sql("BEGIN")
         if attempt.id == "swallows":
             with suppress(StepFailed):
                 attempt.send(b"sent")
         elif attempt.id != "returns":
             attempt.send(b"sent")
 
-    names = ["begins and sends", "returns", "sends", "swallows"]
+    names = ["returns", "sends", "swallows"]
     runner = world.create(goes_on)
     expect([process(runner, name) for name in names], ["dead"] * len(names))
     expect(world.letters("state = 'parked' AND error ~ 'ended the'"), dict.fromkeys(names, True))
     expect([process(runner, name) for name in names], ["ack"] * len(names))
-    expect((runner.tried(), world.effects(), world.unsent("destination")), (names, names, {}))
+    expect((runner.tried(), world.effects(), world.unsent("destination")), (names, [], {}))
 
 
 @scenario(only=RUNNERS, any_edition=True)
@@ -49,9 +48,8 @@ def test_an_own_loop_retries_a_handler_that_rolls_back_and_fails(world: World) -
     def fails_once(attempt: Callback) -> None:
         if len(runner.tries) == 1:
             attempt.sql("ROLLBACK")
-            attempt.sql(WRITE.format("note"))
             raise Raise
 
     runner = world.create(fails_once)
     expect(process(runner, "a"), "ack")
-    expect((world.effects(), world.letters()), (["a", "note"], {}))
+    expect((world.effects(), world.letters()), (["a"], {}))

@@ -4,6 +4,7 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any
 
+from ..database.end_guard import arm_end_guard
 from ..database.interface import has_handler
 from ..database.time_limits import Job
 from ..messages import handling
@@ -33,6 +34,7 @@ class Handler:
         outer = handling.current.get()
         handling.current.set(call)
         has_handler.set(True)
+        arm_end_guard()
         job.has_handler = True
         self._running.add(job)
         try:
