@@ -156,15 +156,15 @@ def test_the_opentelemetry_example(connection, world):
     assert [each.count for each in points["idem_inbox.process.duration"]] == [2]
 
 
-def test_a_result_tells_a_parked_message_from_a_retry(connection, world):
-    inbox = Inbox(connection, world.consumer, schema=SCHEMA, attempts=1)
-    results = [inbox.process(Message("failed", "x"), raising(KeyError())),
-               inbox.process(Message("invalid", "x"), raising(InvalidMessage())),
-               inbox.process(Message("fine", "x"), nothing),
-               inbox.process(Message("fine", "other"), nothing),
-               inbox.act(Message("acted", "x"), raising(InvalidMessage())),
-               Inbox(connection, world.consumer, schema=SCHEMA, store_dead=False).process(
-                   Message("not stored", "x"), raising(InvalidMessage()))]
+@pytest.mark.parametrize("driver", ["psycopg-extension"], indirect=True)
+def test_a_result_tells_a_parked_message_from_a_retry(call, world):
+    invalid = raising(InvalidMessage())
+    results = [call("process", Message("failed", "x"), raising(KeyError())),
+               call("process", Message("invalid", "x"), invalid),
+               call("process", Message("fine", "x"), nothing),
+               call("process", Message("fine", "other"), nothing),
+               call("act", Message("acted", "x"), invalid),
+               call("process", Message("not stored", "x"), invalid, inbox={"store_dead": False})]
     assert [each.state for each in results] == [
         "retrying", "parked", None, "parked", "parked", None]
     assert [world.letters()[name][0] for name in ("failed", "invalid")] == [True, False]
