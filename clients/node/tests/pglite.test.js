@@ -76,7 +76,7 @@ test('an inbox that is too old, missing or ambiguous is refused', async (t) => {
     start, () => inbox.process({ id: 'a' }, assert.fail), () => inbox.act({ id: 'a' }, assert.fail),
     () => inbox.runDue(assert.fail), () => inbox.sweep(), () => db.transaction((tx) => send(tx, 'c', 'out', '')),
   ]) {
-    await assert.rejects(call, /^UsageError: .*version 1\.9, .*2\.0 or later\. Run install\(\)/);
+    await assert.rejects(call, /^UsageError: .*version 1\.9, .*3\.0 or later\. Run install\(\)/);
   }
   await install(db);
   assert.equal((await inbox.process({ id: 'a' }, () => {})).outcome, 'claimed');
@@ -84,7 +84,7 @@ test('an inbox that is too old, missing or ambiguous is refused', async (t) => {
   await assert.rejects(start({ schema: 'other' }), /^UsageError: the schema "other" has no inbox/);
   await install(db, 'other');
   await db.exec('SET search_path = pg_catalog');
-  await assert.rejects(start(), /^UsageError: .*other, public\. Pass the schema/);
+  await assert.rejects(start(), /^UsageError: .*other, public\. Set the option schema/);
 });
 
 test('a missing grant is logged with its remedy', async (t) => {
