@@ -86,6 +86,20 @@ class Browser:
         assert len(found) == 1, f"{len(found)} of {label!r} in: {self.text()}"
         self.navigate(found[0].click)
 
+    def back(self):
+        self.navigate(self.driver.back)
+
+    def forward(self):
+        self.navigate(self.driver.forward)
+
+    def asks_before(self, action):
+        """Whether the page objects to being left. The driver answers the question unseen."""
+        self.script("""addEventListener('beforeunload',
+                                        event => sessionStorage.asked = event.defaultPrevented)""")
+        action()
+        return self.script("const asked = sessionStorage.asked; sessionStorage.clear();"
+                           "return JSON.parse(asked)")
+
     def press(self, *keys):
         webdriver.ActionChains(self.driver, duration=0).send_keys(*keys).perform()
 

@@ -6,7 +6,7 @@ from consoles import connect, psql, sql, value
 # It has no digits and no pair of quotes, so that a cause keeps all of it.
 MARKUP = "</textarea></pre></title>\"><b onclick=x>{{a}}&amp;%s<img src=x>"
 CONSUMER = f"{MARKUP} consumer"
-FOREIGN = "b, img, body script, script:not([src$='/watch.js']), [onclick]"
+FOREIGN = "b, img, body script, script:not([src^='/static/']), [onclick]"
 ODD_ID = f"../?a=b&c#d %41+\\ '{MARKUP}\r\nsecond line\n"
 
 

@@ -1,5 +1,6 @@
 """Leaving the calls that a provider has refused out of its log."""
 import json
+from contextlib import contextmanager
 
 import pytest
 from consoles import sql
@@ -22,13 +23,34 @@ def paste(browser, operator, *lines):
 
 
 def tick(browser, *places):
-    boxes = browser.script("return [...document.querySelectorAll('.matched [name=omit]')]")
+    boxes = browser.script("return [...document.querySelectorAll('.matched [name=left_out]')]")
     for place in places:
         boxes[place].click()
 
 
 def ticked(browser):
     return browser.texts(".matched label:has(:checked) .data")
+
+
+def listed(browser):
+    """The keys that the last page is going to record as done, and to redo."""
+    return browser.texts("#done bdi.data"), browser.texts("#redo .copyable")
+
+
+def settle_elsewhere(number):
+    sql("SELECT idem_settle(%s::text, 'shop', 'attempt 1', 'done')", f"effect:{key(number)}")
+
+
+@contextmanager
+def another_tab(browser, operator):
+    first = browser.driver.current_window_handle
+    browser.driver.switch_to.new_window("tab")
+    try:
+        browser.open(operator.url("/effects/review", **EMAILS))
+        yield
+    finally:
+        browser.driver.close()
+        browser.driver.switch_to.window(first)
 
 
 def give_period(browser):
@@ -42,7 +64,7 @@ def leave_out(browser, text, button="Leave them out"):
 
 
 @pytest.mark.parametrize("back", [lambda browser: browser.click("Back"),
-                                  lambda browser: browser.driver.back()], ids=["page", "browser"])
+                                  lambda browser: browser.back()], ids=["page", "browser"])
 def test_going_back_keeps_the_ticks(browser, operator, back):
     interrupt(1, 5)
     paste(browser, operator, *ROWS)
@@ -85,35 +107,149 @@ def test_without_a_period_the_ticks_wait_for_the_next_visit(browser, operator):
     assert browser.exact_texts("#keys") == [""]
 
 
-def test_the_last_step_does_what_it_has_shown(browser, operator):
+def test_back_and_forward_while_the_list_changes(browser, operator):
+    interrupt(1, 6)
+    paste(browser, operator, *map(key, range(1, 7)))
+    tick(browser, 1, 4)
+    give_period(browser)
+    browser.click("Continue…")
+    settle_elsewhere(1)
+    browser.back()
+    assert browser.text("h1") == "5 of 5 effects matched" and ticked(browser) == [key(2), key(5)]
+
+    settle_elsewhere(3)
+    browser.forward()
+    assert listed(browser) == ([key(4), key(6)], [key(2), key(5)])
+    browser.back()
+    tick(browser, 0)  # the operator takes one back
+    browser.click("Continue…")
+    browser.click("Record 3 effects as done and redo 1")
+    assert numbers_in("abandoned") == [5]
+
+
+def test_a_page_from_the_browsers_memory_is_loaded_again(browser, operator):
+    """Browsers differ in whether they keep such a page."""
     interrupt(1, 4)
     paste(browser, operator, *ROWS)
-    tick(browser, 1, 3)
+    with another_tab(browser, operator):
+        leave_out(browser, "refused")
+    tick(browser, 0)
+    assert not browser.asks_before(lambda: browser.navigate(lambda: browser.script(
+        "dispatchEvent(new PageTransitionEvent('pageshow', {persisted: true}))")))
+    assert ticked(browser) == [key(2), key(4)]
+
+
+def test_ticks_outlast_the_back_button_and_other_logs(browser, operator):
+    interrupt(1, 4)
+    paste(browser, operator, *ROWS)
+    leave_out(browser, "refused")
+    browser.back()
+    assert ticked(browser) == [key(2), key(4)]
+
+    paste(browser, operator, ROWS[0])
     browser.click("Continue…")
-    browser.script("return fetch(arguments[0], {method: 'POST', body: new URLSearchParams("
-                   "{csrf: document.querySelector('[name=csrf]').value, keys: arguments[1]})})",
-                   operator.url("/effects/review", step="review", **EMAILS), key(2))  # another tab
-    browser.click("Record 2 effects as done and redo 0")
-    assert numbers_in("completed") == [1, 3]
+    paste(browser, operator, *(f"{row};one more column" for row in reversed(ROWS)))
+    assert ticked(browser) == [key(4), key(2)]
 
 
-def test_an_effect_is_done_if_one_of_its_records_remains(browser, operator):
+def test_a_batch_keeps_its_records_while_it_is_settled(browser, operator):
+    calls = [{"key": key(number), "status": status} for number, status in STATUSES.items()]
+    interrupt(1, 4)
+    paste(browser, operator, json.dumps([{"calls": calls[:2]}, {"calls": calls[2:]}]))
+    leave_out(browser, "refused")
+    settle_elsewhere(1)
+    settle_elsewhere(4)
+    browser.back()
+    assert ticked(browser) == [key(2)]
+    leave_out(browser, "refused")
+    assert ticked(browser) == [key(2)]
+
+
+def test_an_old_page_undoes_no_choice(browser, operator):
+    interrupt(1, 4)
+    paste(browser, operator, *ROWS)
+    with another_tab(browser, operator):
+        tick(browser, 1)
+        browser.click("Continue…")
+    browser.click("Continue…")
+    assert listed(browser) == ([key(1), key(3), key(4)], [])
+
+    with another_tab(browser, operator):
+        tick(browser, 1, 3)
+        browser.click("Continue…")
+    browser.click("Record 3 effects as done and redo 0")
+    assert "Skipped 1" in browser.text() and numbers_in("completed") == [1, 3]
+
+
+def test_ticks_that_were_not_sent_are_not_dropped_in_silence(browser, operator):
+    interrupt(1, 4)
+    paste(browser, operator, *ROWS)
+    tick(browser, 1)
+    assert not browser.asks_before(lambda: browser.click("Leave them out"))
+    assert not browser.asks_before(browser.back)
+    tick(browser, 3)
+    assert browser.asks_before(browser.forward)
+
+
+def test_the_last_page_lists_every_decision(browser, operator):
+    interrupt(1, 120)
+    paste(browser, operator, *(f"{key(n)};{'sent' if n % 2 else 'refused'}" for n in range(1, 120)))
+    leave_out(browser, "refused")
+    give_period(browser)
+    browser.click("Continue…")
+    assert listed(browser) == (list(map(key, range(1, 121, 2))), list(map(key, range(2, 121, 2))))
+    *_, refused, missing = browser.texts("#redo .effect")
+    assert refused.endswith(f"order 118 Left out: {key(118)};refused")
+    assert missing.endswith("order 120 It is not in the log.")
+    assert "several records" not in browser.text()
+
+
+def test_a_text_is_not_found_within_a_key(browser, operator):
+    interrupt(1, 4)
+    sql("""SELECT idem_begin('effect:Own-550', 'shop', lease => '0'), idem_enqueue_text(
+                      'shop', 'email', '', '{"$idem_send": {"idempotency_key": "Own-550"}}')""")
+    paste(browser, operator, f"{key(1).upper()};250", f"id={key(2).replace('-', '')};250",
+          f"{key(3)};550", f"{key(4)};250;{key(99)}", "Own-550")
+    for number in (1, 2, 99):
+        leave_out(browser, key(number)[:8])
+        assert ticked(browser) == []
+    leave_out(browser, "550")
+    assert ticked(browser) == [key(3)]
+    for text in ("id=", key(4)):
+        leave_out(browser, text)
+    assert ticked(browser) == [key(2), key(3), key(4)]
+
+
+def test_an_effect_with_several_records_has_one_tick(browser, operator):
     interrupt(1, 4)
     log = [f"{key(1)};sent", "Key;Status", f"{key(2)};{'x' * 300};<b>Refused", f"{key(3)};refused",
            f"{key(3)};sent"]
     paste(browser, operator, *log)
-    assert browser.exact_texts(".matched > .data") == [log[0], *log[2:]] and ticked(browser) == []
+    assert browser.exact_texts(".matched > .data") == [*log[3:], log[0], log[2]]
+    assert len(browser.texts(".matched label")) == 3
 
     # A text that was typed is never passed over, and neither is a slip in it.
     leave_out(browser, "refuzed", "Continue…")
-    assert browser.text(".notice").startswith('No record contains "refuzed"')
+    assert [notice[:28] for notice in browser.texts(".notice")] == ['No record contains "refuzed"']
     leave_out(browser, "refused", "Continue…")
-    assert browser.text(".notice") == 'Left out 2 of 4 records for containing "refused".'
+    left_out, passed_over = browser.texts(".notice")
+    assert left_out == 'Left out 1 of 3 effects for containing "refused".'
+    assert passed_over.startswith('Passed over 1 with "refused" in only some of their records.')
     give_period(browser)
     browser.click("Continue…")
-    assert f"because another record remains. The first is {key(3)}" in browser.text()
+    assert "Some effects have several records" in browser.text()
     browser.click("Record 2 effects as done and redo 2")
     assert (numbers_in("completed"), numbers_in("abandoned")) == ([1, 3], [2, 4])
+
+
+def test_a_log_of_events(browser, operator):
+    interrupt(1, 4)
+    paste(browser, operator, *ROWS)
+    assert browser.texts("[name=any_record]") == []
+    paste(browser, operator, *(f"{key(number)};received" for number in STATUSES), *ROWS)
+    browser.element("[name=any_record]").click()
+    leave_out(browser, "refused")
+    assert ticked(browser) == [key(2), key(4)] and len(browser.texts(".notice")) == 1
 
 
 def test_the_notice_about_a_long_text_fits_into_the_cookie(browser, operator):
@@ -162,9 +298,11 @@ def test_a_log_in_json(browser, operator):
     interrupt(1, 4)
     for name, log in logs.items():
         paste(browser, operator, log)
-        assert browser.text("h1") == "4 of 4 effects matched", name
+        assert browser.text("h1") == "4 of 4 effects matched" and ticked(browser) == [], name
         leave_out(browser, "refused")
         assert sorted(ticked(browser)) == sorted([key(2), key(4)]), name
+        browser.script("document.querySelectorAll(':checked').forEach(box => box.click())")
+        browser.click("Back")
     paste(browser, operator, logs["indented"])
     assert list(map(json.loads, browser.exact_texts(".matched > .data"))) == calls[:4]
 

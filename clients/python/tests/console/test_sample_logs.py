@@ -1,7 +1,7 @@
 """The console and both scripts that read a provider's log find the same keys in it."""
 import pytest
 from consoles import TOP, sql
-from test_unknown_effects import EMAILS, form_of, interrupt, key, last_step, numbers_in, run_script
+from test_unknown_effects import confirm, interrupt, key, last_step, numbers_in, run_script
 
 pytestmark = pytest.mark.one_edition
 
@@ -33,9 +33,7 @@ LOGS = {
 def use_console(operator, log):
     content = log.read_bytes()
     text = content.decode("utf-16" if content.startswith(b"\xff\xfe") else "utf-8", "replace")
-    form = form_of(last_step(operator, {"keys": text}))
-    form["keys"] = form["keys"].replace("\0", "\ufffd")  # as a browser reads the hidden field
-    operator.post("/effects/confirm", form, **EMAILS)
+    confirm(operator, last_step(operator, {"keys": text}))
 
 
 def use_carry_over(_, log):

@@ -70,6 +70,7 @@ def paste(operator, *lines, **scope):
 
 
 def last_step(operator, form, **scope):
+    operator.post("/effects/keys", {"keys": form["keys"]}, **scope or EMAILS)
     return operator.follow(
         operator.post("/effects/review", form, step="confirm", **scope or EMAILS))
 
@@ -250,7 +251,8 @@ def test_pasting_keys_and_redoing_the_others(browser, operator):
     browser.click("Record 3 effects as done and redo 5")
     assert browser.texts(".notice") == [
         "Recorded 2 effects as done, and 4 will be performed again.",
-        "Skipped 2 that had been settled or tried again meanwhile."]
+        "Skipped 2 that had been settled or tried again meanwhile, or that you had changed on"
+        " another page."]
 
     assert numbers_in("completed") == [1, 2] and numbers_in("abandoned") == [5, 6, 7, 8]
     assert numbers_in("needs_reconciliation") == [3, 4]
@@ -305,7 +307,7 @@ def test_an_empty_log_redoes_nothing(operator):
     empty = {"keys": " \r\n"}
     assert "an empty log" in paste(operator, empty["keys"]).text
     assert "settles none" in last_step(operator, period | empty).text
-    operator.post("/effects/confirm", confirmed | empty, **EMAILS)
+    operator.post("/effects/confirm", confirmed, **EMAILS)
     assert numbers_in("abandoned") == []
 
 
@@ -352,12 +354,13 @@ def test_a_bad_period_loses_no_keys(operator):
         period = {"keys": key(1), "start": start, "end": end}
         page = last_step(operator, period)
         assert page.status == 400 and complaint in page.text
-        assert {name: page.field(name) for name in period} == period
-        form = period | {"decisions": json.dumps({f"effect:{key(2)}": [1, "redo"]})}
+        assert (page.field("start"), page.field("end")) == (start, end)
+        assert "1 of 2 effects matched" in page.text
+        form = {"decisions": json.dumps({f"effect:{key(2)}": [1, "redo"]})}
         assert operator.post("/effects/confirm", form, **EMAILS).status == 400
+    last_step(operator, {"keys": key(1), "start": "", "end": ""})
     for decisions in ["", "[1]", "{}"]:
-        form = {"keys": key(1), "decisions": decisions}
-        assert operator.post("/effects/confirm", form, **EMAILS).status == 400
+        assert operator.post("/effects/confirm", {"decisions": decisions}, **EMAILS).status == 400
 
 
 @pytest.mark.one_edition
@@ -373,7 +376,7 @@ def test_keys_as_providers_and_spreadsheets_write_them(operator):
         key(5).replace("-", ""), f"postfix/cleanup[250]: 4F2: message-id=<{key(6)}@shop.example>",
         key(7)[:-1], '"<order 7@shop.example>"', "a@b", f"refund-{key(9)}")
     assert "No key was recognized in 2 of 12 lines" in page.text
-    confirm(operator, last_step(operator, form_of(page)))
+    confirm(operator, operator.get("/effects/confirm", **EMAILS))
     left = sql("SELECT substr(message_id, 8) FROM idem_attention WHERE consumer = 'shop'")
     assert {each for (each,) in left} == {key(7), key(8), key(9), "250"}
 
@@ -396,7 +399,7 @@ def test_a_log_without_a_key_of_the_consumer_redoes_nothing(operator, tmp_path):
         preview = paste(operator, foreign)
         assert "no key of this consumer" in preview.text and "Continue" not in preview.text
         assert "settles none" in last_step(operator, period | {"keys": foreign}).text
-        operator.post("/effects/confirm", confirmed | {"keys": foreign}, **EMAILS)
+        operator.post("/effects/confirm", confirmed, **EMAILS)
     assert "None of the pasted UUIDs" in preview.text and numbers_in("abandoned") == []
 
     attempt = urlencode({"consumer": "shop", "id": f"effect:{key(2)}", "entry": "attempt 1"})

@@ -1,9 +1,7 @@
 """Reads idempotency keys from what an operator has copied out of a provider's log."""
-import hashlib
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass
-from functools import cached_property
 from uuid import UUID
 
 from . import _json_log
@@ -28,38 +26,32 @@ class Record:
     text: str
     keys: set[str]  # the wanted ones
 
-    @cached_property
-    def ticks(self) -> dict[str, str]:
-        """Each key by the name of its tick, which stays the same if the rest of the log changes."""
-        record = _digest(self.text)
-        return {_digest(record + key): key for key in sorted(self.keys)}
+    def contains(self, text: str) -> bool:
+        """Neither the case nor the length of a space matters. A part of a key does not count."""
+        wanted, searched = _folded(text), _folded(self.text)
+        if not KEY_IN_LOG.search(wanted):
+            searched = KEY_IN_LOG.sub(_without_key, searched)
+            for key in self.keys:
+                searched = searched.replace(_folded(key), "\0")
+        return wanted in searched
 
 
 @dataclass
 class Match:
-    records: list[Record]  # those that have wanted keys
-    uuids: set[str]  # all that were pasted, as the runners write them
+    records: dict[str, list[Record]]  # by wanted key, in the order of the log
     lines: list[str]
     unread: list[str]  # the lines in which no key was recognized
 
-    @cached_property
-    def keys(self) -> set[str]:
-        return {key for record in self.records for key in record.keys}
-
-    def ticks_containing(self, text: str) -> set[str]:
-        """Neither the case nor the length of a space matters."""
-        wanted = _folded(text)
-        return {tick for record in self.records if wanted in _folded(record.text)
-                for tick in record.ticks}
-
     def other_readings(self) -> set[str]:
-        """What may be keys of the application's own, besides those UUIDs."""
+        """What may be keys of the application's own, besides the UUIDs as runners write them."""
         return ({key for line in self.lines for key in _readings(line)}
-                | {key for uuid in self.uuids for key in (uuid.upper(), UUID(uuid).hex)})
+                | {key for line in self.lines for uuid in _uuids_in(line)
+                   for key in (uuid.upper(), UUID(uuid).hex)})
 
 
-def _digest(text: str) -> str:
-    return hashlib.sha256(text.encode()).hexdigest()[:24]
+def _without_key(found: re.Match[str]) -> str:
+    """A match without hyphens begins with what precedes the key."""
+    return ("" if WHOLE_UUID.fullmatch(found[0]) else found[0][:-32]) + "\0"
 
 
 def _folded(text: str) -> str:
@@ -87,7 +79,7 @@ class _Reader:
     """
 
     def __init__(self, wanted: Iterable[str]) -> None:
-        self.found = Match([], set(), [], [])
+        self.found = Match({}, [], [])
         self._uuids: dict[str, set[str]] = {}
         self._others: set[str] = set()
         for key in wanted:
@@ -96,18 +88,12 @@ class _Reader:
             else:
                 self._others.add(key)
 
-    def _wanted_among(self, uuids: set[str]) -> set[str]:
-        return {key for uuid in uuids for key in self._uuids.get(uuid, ())}
-
     def _keys_in(self, text: str) -> set[str]:
-        return self._wanted_among(_uuids_in(text))
+        return {key for uuid in _uuids_in(text) for key in self._uuids.get(uuid, ())}
 
     def _read_line(self, line: str) -> Record:
-        if whole := next((key for key in _readings(line) if key in self._others), None):
-            return Record(line, {whole})
-        uuids = _uuids_in(line)
-        self.found.uuids |= uuids
-        return Record(line, self._wanted_among(uuids))
+        whole = next((key for key in _readings(line) if key in self._others), None)
+        return Record(line, {whole} if whole else self._keys_in(line))
 
     def read(self, part: _json_log.Part) -> None:
         lines = list(filter(None, map(str.strip, part.text.splitlines())))
@@ -122,14 +108,22 @@ class _Reader:
             # An effect whose key is lost here would be performed again.
             if keys <= {key for record in divided for key in record.keys}:
                 records = divided
-        self.found.records += [record for record in records if record.keys]
+        for record in records:
+            for key in sorted(record.keys):
+                self.found.records.setdefault(key, []).append(record)
+
+
+def _cleaned(text: str) -> str:
+    return "\n".join(NOISE.sub("", GAP.sub("\n", text)).splitlines())
+
+
+def uuids(text: str) -> set[str]:
+    """All that were pasted, as the runners write them."""
+    return _uuids_in(_cleaned(text))
 
 
 def match(text: str, wanted: Iterable[str]) -> Match:
     reader = _Reader(wanted)
-    lines = NOISE.sub("", GAP.sub("\n", text)).splitlines()
-    for part in _json_log.parts("\n".join(lines)):
+    for part in _json_log.parts(_cleaned(text)):
         reader.read(part)
-    # Identical records would share their ticks.
-    reader.found.records = list({record.text: record for record in reader.found.records}.values())
     return reader.found

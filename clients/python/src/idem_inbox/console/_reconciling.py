@@ -2,8 +2,9 @@
 
 A provider knows nothing of other effects, so all steps concern one consumer and one effect's name.
 
-The first two steps keep a draft and redirect, so the browser's Back button finds the ticks again.
-The last form carries all that was entered, so it settles what its page has shown.
+What the operator has entered lives in one place, the draft, and a choice belongs to an effect's
+key. Each page is made from the draft, and its form sends only changes to it. So neither an old page
+nor another log or list of effects can alter a choice.
 """
 import json
 from collections import Counter
@@ -28,12 +29,11 @@ SETTLE_ALL = """
          confirmed(id, attempt, action)"""
 
 # A record that a restore has made from a provider's file alone may have one of the provider's ids.
-IS_ANY_RECORDED = """
+RECORDED = """
     SELECT key FROM unnest(%(keys)s::text[]) key, LATERAL (
         SELECT FROM idem_inbox
         WHERE consumer = %(consumer)s AND message_id = 'effect:' || key
-          AND fingerprint IS DISTINCT FROM 'from a log' OFFSET 0) record
-    LIMIT 1"""
+          AND fingerprint IS DISTINCT FROM 'from a log' OFFSET 0) record"""
 
 # An effect that an operator has settled may have been canceled. The latest comes first.
 COMPLETED_IN_PERIOD = """
@@ -49,20 +49,14 @@ COMPLETED_IN_PERIOD = """
 Period = tuple[datetime, datetime]
 
 
-@dataclass
+@dataclass(frozen=True)
 class Draft:
     """What the operator has entered."""
 
-    keys: str
-    omit: set[str]  # the ticks of the records that are left out
-    start: str
-    end: str
-
-    @classmethod
-    def submitted(cls) -> "Draft":
-        form = request.form
-        return cls(form["keys"], set(form.getlist("omit")), form.get("start", "").strip(),
-                   form.get("end", "").strip())
+    log: str = ""
+    left_out: frozenset[str] = frozenset()  # keys, which need not be in this log
+    start: str = ""
+    end: str = ""
 
 
 _drafts: Memory[tuple[str | None, ...], Draft] = Memory(20)
@@ -76,15 +70,19 @@ class Comparison:
         self.draft = draft
         self.effects = [effect for effect in _unknown.find(database, consumer)
                         if effect.name == request.args.get("name")]
-        self.pasted = pasted = _pasted_keys.match(draft.keys, (each.key for each in self.effects))
-        ticks = [tick for record in pasted.records for tick in record.ticks.items()]
-        self.accepted = {key for tick, key in ticks if tick not in draft.omit}
-        self.left_out = {key for tick, key in ticks if tick in draft.omit}
-        self.done = [effect for effect in self.effects if effect.key in self.accepted]
-        self.others = [effect for effect in self.effects if effect.key not in self.accepted]
+        by_key = {effect.key: effect for effect in self.effects}
+        self.uuids = _pasted_keys.uuids(draft.log)
+        # With the keys of settled effects, a batch keeps the same records while it is settled.
+        self.pasted = pasted = _pasted_keys.match(
+            draft.log, by_key.keys() | _recorded(database, self.uuids))
+        # Records may contradict each other, so the effects that have several come first.
+        self.matched = sorted((by_key[key] for key in pasted.records if key in by_key),
+                              key=lambda effect: len(pasted.records[effect.key]) == 1)
+        self.done = [effect for effect in self.matched if effect.key not in draft.left_out]
+        self.others = ([effect for effect in self.matched if effect.key in draft.left_out]
+                       + [effect for effect in self.effects if effect.key not in pasted.records])
         # If no pasted key is the consumer's, a missing key proves nothing.
-        self.is_foreign = not (pasted.keys or _is_any_recorded(database, consumer, pasted.uuids)
-                               or _is_any_recorded(database, consumer, pasted.other_readings()))
+        self.is_foreign = not (pasted.records or _recorded(database, pasted.other_readings()))
 
     def redone(self, period: Period | None) -> list[UnknownEffect]:
         """An effect can have happened at any time from its first attempt until its lease ended."""
@@ -107,7 +105,7 @@ def _draft_key() -> tuple[str | None, ...]:
 
 
 def _draft() -> Draft:
-    return _drafts.get(_draft_key()) or Draft("", set(), "", "")
+    return _drafts.get(_draft_key()) or Draft()
 
 
 def _connect() -> Database:
@@ -118,14 +116,17 @@ def _connect() -> Database:
     return database
 
 
-def _is_any_recorded(database: Database, consumer: str, keys: set[str]) -> bool:
-    return bool(keys and database.rows(IS_ANY_RECORDED, consumer=consumer, keys=list(keys)))
+def _recorded(database: Database, keys: set[str]) -> set[str]:
+    return {row.key for row in database.rows(RECORDED, consumer=request.args["consumer"],
+                                             keys=list(keys))}
 
 
 def _needed(effects: list[UnknownEffect]) -> Period | None:
     """The period that covers them. Pages show whole seconds, so its end is rounded up."""
     ends = [effect.until for effect in effects if effect.messages and effect.until]
-    return (effects[0].since, max(ends) + timedelta(microseconds=999_999)) if ends else None
+    if not ends:
+        return None
+    return min(effect.since for effect in effects), max(ends) + timedelta(microseconds=999_999)
 
 
 def _render(template: str, compared: Comparison, **values: object) -> str:
@@ -164,21 +165,27 @@ def _unlogged(database: Database, log: str, start: datetime, end: datetime) -> l
     """Completed effects that the log lacks. Their records do not say which provider they had."""
     completed = database.rows(COMPLETED_IN_PERIOD, consumer=request.args["consumer"],
                               start=start, end=end)
-    logged = _pasted_keys.match(log, (effect.key for effect in completed)).keys
+    logged = _pasted_keys.match(log, (effect.key for effect in completed)).records
     return [effect for effect in completed if effect.key not in logged]
 
 
-def _leave_out(database: Database, draft: Draft, text: str) -> None:
-    pasted = Comparison(database, draft).pasted
-    ticks = pasted.ticks_containing(text)
-    draft.omit |= ticks
-    records = sum(not ticks.isdisjoint(record.ticks) for record in pasted.records)
+def _containing(compared: Comparison, text: str, any_record: bool) -> set[str]:
+    """The keys to leave out. A refused call may have been followed by an accepted one."""
+    hits = {effect.key: [record.contains(text) for record in compared.pasted.records[effect.key]]
+            for effect in compared.matched}
+    found = {key for key in hits if any(hits[key])}
+    keys = found if any_record else {key for key in found if all(hits[key])}
     # A notice travels in the cookie, which is small.
     quoted = f'"{text[:100]}"'
-    if records:
-        flash(f"Left out {records:,} of {len(pasted.records):,} records for containing {quoted}.")
-    else:
-        flash(f"No record contains {quoted}, so nothing more was left out.", "warning")
+    if not found:
+        flash(f"No record contains {quoted} outside its key, so nothing more was left out.",
+              "warning")
+    if keys:
+        flash(f"Left out {len(keys):,} of {len(hits):,} effects for containing {quoted}.")
+    if found - keys:
+        flash(f"Passed over {len(found - keys):,} with {quoted} in only some of their records. "
+              "Decide those yourself; effects with several records come first.", "warning")
+    return keys
 
 
 def _confirmed() -> dict[str, object]:
@@ -198,7 +205,7 @@ def ask() -> str:
 @pages.post("/keys")
 def paste() -> Response:
     _connect()
-    _drafts.put(_draft_key(), replace(_draft(), keys=request.form["keys"]))
+    _drafts.put(_draft_key(), replace(_draft(), log=request.form["keys"]))
     return redirect(url_for(".review", **_scope()), 303)
 
 
@@ -207,20 +214,27 @@ def go_to_step() -> Response:
     step = request.args["step"]
     if step not in ("ask", "review", "confirm"):
         abort(400)
-    database, draft = _connect(), Draft.submitted()
+    database, draft, form = _connect(), _draft(), request.form
+    # Only a page that has shown a tick can remove it.
+    left_out = draft.left_out.difference(form.getlist("was_left_out"))
+    left_out = left_out.union(form.getlist("left_out"))
     # Whichever button was pressed, the operator sees what the text has left out.
-    if text := request.form.get("containing", "").strip():
-        _leave_out(database, draft, text)
+    if text := form.get("containing", "").strip():
+        left_out |= _containing(Comparison(database, draft), text, "any_record" in form)
         step = "review" if step == "confirm" else step
-    _drafts.put(_draft_key(), draft)
+    _drafts.put(_draft_key(), Draft(draft.log, left_out, form.get("start", draft.start).strip(),
+                                    form.get("end", draft.end).strip()))
     return redirect(url_for(f".{step}", **_scope()), 303)
 
 
 def _review(compared: Comparison, problem: Problem | None = None) -> str:
-    return _render(
-        "review_keys.html", compared, needed=_needed(compared.effects), problem=problem,
-        by_key={effect.key: effect for effect in compared.effects},
-        shown_ticks={tick for record in compared.pasted.records for tick in record.ticks})
+    # A line with many keys is shown once.
+    by_records: dict[tuple[str, ...], list[UnknownEffect]] = {}
+    for effect in compared.matched:
+        texts = tuple(record.text for record in compared.pasted.records[effect.key])
+        by_records.setdefault(texts, []).append(effect)
+    return _render("review_keys.html", compared, needed=_needed(compared.effects), problem=problem,
+                   by_records=by_records)
 
 
 @pages.get("/review")
@@ -237,18 +251,18 @@ def confirm() -> str | tuple[str, int]:
     except Problem as problem:
         return _review(compared, problem), problem.status
     redone = compared.redone(period)
+    _unknown.add_excerpts(database, redone)
     return _render(
-        "confirm_keys.html", compared, period=period, needed=_needed(compared.others),
-        redone=len(redone), listing=_unknown.one_page(database, redone),
-        unlogged=_unlogged(database, compared.draft.keys, *period) if period and redone else [],
+        "confirm_keys.html", compared, period=period, needed=_needed(compared.others), redone=redone,
+        unlogged=_unlogged(database, compared.draft.log, *period) if period and redone else [],
         decisions=json.dumps(compared.decisions(period)))
 
 
 @pages.post("/confirm")
 def settle() -> Response:
-    """An effect is skipped if it has a new attempt, or if a renewed lease has left the period."""
+    """Records the decisions that the page has shown, and that it would still show."""
     database, confirmed = _connect(), _confirmed()
-    compared = Comparison(database, Draft.submitted())
+    compared = Comparison(database, _draft())
     decisions = compared.decisions(_period(database, compared))
     ids = [effect.id for effect in _unknown.in_lock_order(compared.effects)
            if effect.id in decisions and confirmed.get(effect.id) == list(decisions[effect.id])]
@@ -263,5 +277,6 @@ def settle() -> Response:
     flash(f"Recorded {settled['done']:,} effect{'' if settled['done'] == 1 else 's'} as done, "
           f"and {settled['redo']:,} will be performed again.")
     if skipped := len(confirmed) - settled.total():
-        flash(f"Skipped {skipped:,} that had been settled or tried again meanwhile.", "warning")
+        flash(f"Skipped {skipped:,} that had been settled or tried again meanwhile, "
+              "or that you had changed on another page.", "warning")
     return redirect(url_for("causes.show_all"), 303)

@@ -154,12 +154,16 @@ def _excerpt(row: Row) -> Excerpt:
     return Excerpt(row.error, headers, body)
 
 
-def one_page(database: Database, effects: list[UnknownEffect]) -> Listing:
-    end = paging()["page"] * PAGE_SIZE
-    shown = effects[end - PAGE_SIZE:end]
-    if by_id := {effect.messages[0].id: effect for effect in shown if effect.messages}:
+def add_excerpts(database: Database, effects: list[UnknownEffect]) -> None:
+    if by_id := {effect.messages[0].id: effect for effect in effects if effect.messages}:
         for row in database.rows(EXCERPTS, ids=list(by_id), limit=LONGEST_EXCERPT,
                                  marker=MARKER_PREFIX):
             by_id[row.id].excerpt = _excerpt(row)
+
+
+def one_page(database: Database, effects: list[UnknownEffect]) -> Listing:
+    end = paging()["page"] * PAGE_SIZE
+    shown = effects[end - PAGE_SIZE:end]
+    add_excerpts(database, shown)
     return Listing(shown, len(effects) > end,
                    Counter((effect.consumer, effect.name) for effect in effects))
