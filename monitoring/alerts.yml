@@ -1,13 +1,16 @@
 # Alert rules over the metrics of queries.yaml.  Each description names what to
 # run in psql; see docs/operations/monitoring.md.  An alert works on both editions
 # unless it is marked.
+#
+# The label server is the address by which an exporter reaches PostgreSQL, which is
+# often 127.0.0.1 on every machine.  So each rule keeps the label instance too.
 groups:
   - name: idem_inbox
     rules:
       # Dead letters that are being retried, and effects that will be repeated, need no operator yet.
       - alert: IdemInboxAttention
         expr: >-
-          max by (server, datname, consumer, reason) (
+          max by (instance, server, datname, consumer, reason) (
             idem_inbox_attention_records - idem_inbox_attention_retrying{reason!="unsent"}
             or idem_inbox_attention_records) > 0
         for: 5m
@@ -18,7 +21,7 @@ groups:
 
       # The metric appears after five minutes of failures, so this fires after ten.
       - alert: IdemInboxFailuresGrowing
-        expr: max by (server, datname, consumer, entry) (idem_inbox_outage_messages) > 0
+        expr: max by (instance, server, datname, consumer, entry) (idem_inbox_outage_messages) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -27,7 +30,7 @@ groups:
 
       # This covers a failed outgoing message too, so the next alert can fire for the same message.
       - alert: IdemInboxRetriesStalled
-        expr: max by (server, datname, consumer, reason) (idem_inbox_attention_overdue_seconds) > 600
+        expr: max by (instance, server, datname, consumer, reason) (idem_inbox_attention_overdue_seconds) > 600
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -36,7 +39,7 @@ groups:
 
       # A relay that has died serves no metrics, so this asks the database.
       - alert: IdemInboxOutboxStalled
-        expr: max by (server, datname, consumer) (idem_inbox_unsent_overdue_seconds) > 600
+        expr: max by (instance, server, datname, consumer) (idem_inbox_unsent_overdue_seconds) > 600
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -45,7 +48,7 @@ groups:
 
       # A line can fall behind although every try succeeds.
       - alert: IdemInboxHeldLong
-        expr: max by (server, datname, consumer) (idem_inbox_held_oldest_seconds) > 900
+        expr: max by (instance, server, datname, consumer) (idem_inbox_held_oldest_seconds) > 900
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -53,7 +56,7 @@ groups:
           description: "The first letter of its key keeps failing, or the line grows faster than it drains. SELECT * FROM idem_lines WHERE consumer = '{{ $labels.consumer }}' ORDER BY since;"
 
       - alert: IdemInboxMessageFails  # extension only
-        expr: max by (server, datname, consumer) (idem_inbox_failing_times_max) >= 5
+        expr: max by (instance, server, datname, consumer) (idem_inbox_failing_times_max) >= 5
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -61,7 +64,7 @@ groups:
           description: "SELECT * FROM idem_failing WHERE consumer = '{{ $labels.consumer }}' ORDER BY times DESC; then look for its id in the consumer's log, and dead-letter it."
 
       - alert: IdemInboxWaits  # extension only
-        expr: sum by (server, datname, consumer) (rate(idem_inbox_consumer_waited_seconds_total[5m])) > 1
+        expr: sum by (instance, server, datname, consumer) (rate(idem_inbox_consumer_waited_seconds_total[5m])) > 1
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -69,7 +72,7 @@ groups:
           description: "A transaction that claimed stays open, or one message is delivered to many at once. See who waits for whom in monitoring/cheatsheet.sql."
 
       - alert: IdemInboxWaitsLong
-        expr: max by (server, datname) (idem_inbox_waiting_longest_seconds) > 60
+        expr: max by (instance, server, datname) (idem_inbox_waiting_longest_seconds) > 60
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -79,11 +82,11 @@ groups:
       # The portable edition has only the health check.
       - alert: IdemInboxNotMaintained
         expr: >-
-          (time() - max by (server, datname) (idem_inbox_maintenance_last_timestamp_seconds)
-            > 10 * max by (server, datname) (idem_inbox_maintenance_interval_seconds)
-            unless on (server, datname) idem_inbox_health_status{check_name="maintenance"} == 0)
-          or (max by (server, datname) (idem_inbox_health_status{check_name="maintenance"}) > 0
-            unless on (server, datname) idem_inbox_maintenance_last_timestamp_seconds)
+          (time() - max by (instance, server, datname) (idem_inbox_maintenance_last_timestamp_seconds)
+            > 10 * max by (instance, server, datname) (idem_inbox_maintenance_interval_seconds)
+            unless on (instance, server, datname) idem_inbox_health_status{check_name="maintenance"} == 0)
+          or (max by (instance, server, datname) (idem_inbox_health_status{check_name="maintenance"}) > 0
+            unless on (instance, server, datname) idem_inbox_maintenance_last_timestamp_seconds)
         for: 1h
         labels: {severity: warning}
         annotations:
@@ -91,7 +94,7 @@ groups:
           description: "Preload idem_inbox or schedule idem_maintain(). SELECT * FROM idem_health(); has the details."
 
       - alert: IdemInboxRingBlocked  # extension only
-        expr: max by (server, datname, step) (idem_inbox_step_waiting{cause=~"transaction|lock"}) == 1
+        expr: max by (instance, server, datname, step) (idem_inbox_step_waiting{cause=~"transaction|lock"}) == 1
         for: 1h
         labels: {severity: warning}
         annotations:
@@ -100,9 +103,9 @@ groups:
 
       - alert: IdemInboxBehind  # extension only
         expr: >-
-          max by (server, datname) (idem_inbox_maintenance_overdue_seconds)
-            > 10 * max by (server, datname) (idem_inbox_maintenance_interval_seconds)
-          unless on (server, datname) idem_inbox_step_waiting{cause=~"transaction|lock"}
+          max by (instance, server, datname) (idem_inbox_maintenance_overdue_seconds)
+            > 10 * max by (instance, server, datname) (idem_inbox_maintenance_interval_seconds)
+          unless on (instance, server, datname) idem_inbox_step_waiting{cause=~"transaction|lock"}
         for: 1h
         labels: {severity: warning}
         annotations:
@@ -110,7 +113,7 @@ groups:
           description: "Have the scheduled job repeat idem_maintain() until nothing is due, or raise maintenance_work_mem."
 
       - alert: IdemInboxConsumersUncounted  # extension only
-        expr: max by (server) (idem_inbox_consumer_claimed_total{consumer="(others)"}) > 0
+        expr: max by (instance, server) (idem_inbox_consumer_claimed_total{consumer="(others)"}) > 0
         labels: {severity: info}
         annotations:
           summary: "more consumers than idem_inbox.max_consumers: some are counted as one"
@@ -119,10 +122,10 @@ groups:
       # Maintenance, overdue retries and a stalled outbox have rules of their own above.
       - alert: IdemInboxUnhealthy
         expr: >-
-          max by (server, datname, check_name) (
+          max by (instance, server, datname, check_name) (
             idem_inbox_health_status{check_name!="maintenance"}
             unless (idem_inbox_health_status{check_name="retries"} == 1
-              and on (server, datname)
+              and on (instance, server, datname)
                 (idem_inbox_attention_overdue_seconds > 600 or idem_inbox_unsent_overdue_seconds > 600))) > 0
         for: 5m
         labels: {severity: warning}

@@ -261,3 +261,22 @@ tests:
             exp_annotations:
               summary: "an outgoing message of web has been due for 16m 0s"
               description: "Nothing takes it, or what does is that far behind. Only a runner or relay performs effects. SELECT consumer, unsent, unsent_due_at FROM idem_backlog;"
+
+  # Each exporter calls its server 127.0.0.1. a: is healthy; b: is not maintained; c: neither, and portable
+  - interval: 1m
+    input_series:
+      - {series: 'idem_inbox_maintenance_last_timestamp_seconds{instance="a", server="s", datname="d"}', values: '0+60x80'}
+      - {series: 'idem_inbox_maintenance_interval_seconds{instance="a", server="s", datname="d"}', values: '60x80'}
+      - {series: 'idem_inbox_health_status{instance="a", server="s", datname="d", check_name="maintenance"}', values: '0x80'}
+      - {series: 'idem_inbox_maintenance_last_timestamp_seconds{instance="b", server="s", datname="d"}', values: '0x80'}
+      - {series: 'idem_inbox_maintenance_interval_seconds{instance="b", server="s", datname="d"}', values: '60x80'}
+      - {series: 'idem_inbox_health_status{instance="b", server="s", datname="d", check_name="maintenance"}', values: '1x80'}
+      - {series: 'idem_inbox_health_status{instance="c", server="s", datname="d", check_name="maintenance"}', values: '1x80'}
+    alert_rule_test:
+      - eval_time: 75m
+        alertname: IdemInboxNotMaintained
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: b, server: s, datname: d}
+            exp_annotations: *why
+          - exp_labels: {severity: warning, instance: c, server: s, datname: d}
+            exp_annotations: *why

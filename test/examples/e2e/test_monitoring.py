@@ -178,6 +178,15 @@ def test_the_alerts_pass_promtools_checks():
         subprocess.run(["promtool", *command], cwd=MONITORING, check=True)
 
 
+def test_no_rule_and_no_panel_merges_two_exporters():
+    groupings = re.findall(r"\b(?:by|on) \((.*?)\)", (MONITORING / "alerts.yml").read_text())
+    assert groupings and all(labels.startswith("instance, server") for labels in groupings)
+    for panel in json.loads((MONITORING / "grafana.json").read_text())["panels"]:
+        for target in panel["targets"]:
+            assert target["expr"].count("idem_inbox_") == target["expr"].count(
+                '{instance="$instance", server="$server"'), panel["title"]
+
+
 def test_each_problem_raises_its_alert_and_no_other(prometheus):
     def pending():
         return {(labels["alertname"], labels.get("consumer", labels["datname"]),
@@ -250,7 +259,11 @@ def test_each_panel_of_the_dashboard_has_data(inbox, prometheus):
                                      variable["query"]["query"]).groups()
         choices = {labels[label] for labels, _ in ask(metric)}
         assert choices, variable["label"]
-        variables[variable["name"]] = variable.get("allValue", max(choices))
+        choice = variable.get("allValue", max(choices))
+        if label == "instance":
+            choice = f"127.0.0.1:{EXPORTERS['monitoring']}"
+            assert choice in choices
+        variables[variable["name"]] = choice
 
     for panel in dashboard["panels"]:
         for target in panel["targets"]:
