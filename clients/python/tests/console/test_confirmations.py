@@ -161,3 +161,13 @@ def test_a_message_shows_the_decisions_on_many(browser):
     assert decisions("order-1001") == [restored, "3 messages dismissed by postgres"]
     assert decisions("order-3001") == ["8 outgoing messages replayed by postgres"]
     assert decisions("later") == decisions("order-6001") == []
+
+    # Neither message has ever had the cause that is replayed.
+    sql("""SELECT idem_claim('sender', 'billing'), idem_complete(),
+                  idem_unsent_fail(idem_send('q', 'x'), 'refused', false)""")
+    decide("refused", "replay")
+    decide("TimeoutError", "replay")
+    sql("SELECT idem_retry_take('billing', 300)")
+    sql("SELECT idem_fail('later', 'billing', 'bug', 'x')")
+    assert decisions("later") == []
+    assert decisions("order-3001") == ["8 outgoing messages replayed by postgres"]

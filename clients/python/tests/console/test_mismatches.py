@@ -73,6 +73,19 @@ def test_one_button_adopts_a_correction(browser):
     assert "Other content adopted as a correction by ops" in browser.texts(".history dd")
 
 
+def test_each_card_has_the_label_of_its_tab(browser):
+    send_twice(b"2")
+    sql("SELECT idem_fail('twice', 'billing', 'the id was reused', '3', fingerprint => 'third')")
+    labels = ["Other content 7365636f", "Other content 74686972"]
+    browser.find("twice")
+    assert browser.texts(".tabs a")[1:] == labels
+    assert browser.texts(".state h2")[1:] == [f"{each} came with the same id" for each in labels]
+    browser.click("See its body and headers", within=labels[1])
+    assert browser.text(".tabs [aria-current]") == labels[1]
+    browser.click("Dismiss…", within=labels[1])
+    assert f"{labels[1]} will not be processed" in browser.text()
+
+
 def test_nothing_is_adopted_once_the_first_message_is_settled(browser, monitor):
     send_twice(b"\xff\0")
     assert "Adopt" not in monitor.get("/message", consumer="billing", id="twice").text

@@ -93,12 +93,6 @@ def test_an_inbox_of_the_oldest_supported_version(operator, monitor):
     assert "2 messages replayed" in operator.get("/message", consumer="billing", id="m-1").text
     assert "Replay: 2 of 2 left" in operator.get("/causes").text
 
-    # It has no action "adopt".
-    sql("SELECT idem_receive('m', 'billing', body, fingerprint => body) "
-        "FROM unnest('{first,second}'::bytea[]) body")
-    page = operator.get("/message", consumer="billing", id="m").text
-    assert "The same id came" in page and "Adopt" not in page
-
 
 @pytest.mark.one_edition
 def test_behind_a_proxy(start, incident):

@@ -3,7 +3,7 @@ import re
 from urllib.parse import urlencode
 
 import pytest
-from consoles import add_mismatches, sql, value
+from consoles import DATABASE, add_mismatches, psql, sql, value
 
 KEY = {"consumer": "news", "id": "issue-1"}
 SKIP = {**KEY, "entry": "unsent", "action": "skip"}
@@ -169,13 +169,106 @@ def test_a_cause_leads_to_the_decision(browser, operator):
     assert browser.texts(".cause .button") == ["Settle…"]
     browser.click("Settle…")
     assert browser.texts("#unknown .copyable") == ["1", "2"]
-    assert browser.texts("main .button") == ["Dismiss…", "Paste the provider's keys…"]
-    browser.click("Dismiss…")
-    assert "2 effects have an unknown outcome" in browser.text()
-    browser.click("Settle them instead.")
+    assert browser.texts("main .button") == ["Paste the provider's keys…"]
     browser.element(f"[name='{answer(1)}'][value=redo]").click()
     browser.click("Record the answers")
     assert (stored(), stored(parked=True)) == ([1, 3], [2])
+
+
+def test_dismissing_a_cause_leaves_out_unfinished_effects(browser, operator):
+    send_emails(5, keyed=True)
+    interrupt(1)
+    sql("SELECT idem_begin('effect:2', 'news', lease => '1 hour')")  # which is not unknown yet
+    sql("SELECT idem_begin('effect:3', 'news'), idem_begin('effect:5', 'news')")
+    sql("SELECT idem_abandon('effect:3', 'news', 1)")
+    refuse("no answer", 2, 3, 4)
+    refuse("spam", 5)
+    browser.click("Causes")
+    browser.click("Dismiss…", within="no answer")
+    assert "This leaves out 2 effects whose attempt is unfinished" in browser.text()
+    assert "The others will be deleted" in browser.text()
+    browser.click("Dismiss 2 outgoing messages")
+    assert browser.texts(".notice") == ["Left out 2 effects whose attempt is unfinished.",
+                                        "Dismissed 2 messages."]
+    assert stored(parked=True) == [1, 2, 5]
+
+    browser.click("Dismiss…", within="no answer")
+    assert browser.text("h1") == "None of these messages can be dismissed"
+    assert browser.texts("main button") == []
+    browser.click("Settle them instead.")
+    assert browser.texts("#unknown .copyable") == ["1"]
+
+
+def test_a_dismissal_promises_nothing_about_what_it_leaves_out(operator):
+    def page():
+        return operator.get("/cause", consumer="news", entry="unsent", cause="no answer",
+                            action="dismiss").text
+
+    send_emails(503, keyed=True)  # 501 waits behind 1, and so on
+    sql("SELECT idem_begin('effect:1', 'news', lease => '1 hour')")
+    sql("SELECT idem_unsent_fail(id, 'no answer') FROM idem_outbox WHERE body = '1'")
+    assert "1 retrying" in page() and not re.search("may yet succeed|releases|Settle", page())
+    sql("UPDATE idem_outbox SET due_at = now() - interval '11 min' WHERE body = '1'")
+    assert "1 stuck" in page() and "may yet succeed" not in page()
+    refuse("no answer", 2)
+    assert "This releases up to 2 later messages" in page()
+
+
+@pytest.mark.one_edition
+def test_an_inbox_of_3_0_keeps_its_unfinished_effects_too(operator):
+    psql(DATABASE, """SET client_min_messages = warning; DROP SCHEMA inbox CASCADE;
+                      CREATE SCHEMA inbox; CREATE EXTENSION idem_inbox SCHEMA inbox VERSION '3.0';
+                      GRANT USAGE ON SCHEMA inbox TO ops;
+                      SELECT inbox.idem_grant('ops', 'operator')""")
+    cause = {"consumer": "news", "entry": "unsent", "cause": "no answer", "action": "dismiss"}
+    send_emails(2)
+    interrupt(1)
+    refuse("no answer", 2)
+    page = operator.get("/cause", **cause)
+    form = {name: page.field(name) for name in ("messages", "until")}
+    assert "This would delete effects" in operator.post("/cause", form, **cause).text
+    assert stored(parked=True) == [1, 2]
+    operator.post("/effects", {answer(1): "redo"})
+    assert operator.post("/cause", form, **cause).status == 303
+    assert (stored(), stored(parked=True)) == ([1], [])
+
+
+def test_only_a_discard_warns_of_an_unfinished_effect(operator):
+    def warns(**query):
+        page = operator.get("/message/settle", **query)
+        assert page.status == 200
+        return "has not finished" in page.text
+
+    send_emails(1)
+    assert not warns(**KEY, entry="unsent", action="discard")
+    interrupt(1)
+    assert warns(**KEY, entry="unsent", action="discard")
+    assert not warns(consumer="news", id="effect:1", entry="attempt 1", action="redo")
+
+
+def test_a_redo_says_whether_anything_will_be_performed(browser):
+    def redo(number):
+        browser.find(f"effect:{number}")
+        browser.click("It did not: redo…")
+        warnings = browser.texts("p.warning")
+        browser.click("Redo")
+        assert "bandoned" not in browser.text()
+        return [*warnings, *browser.texts(".notice"), browser.text(".state h2")]
+
+    sql(f"ALTER DATABASE {DATABASE} SET client_min_messages = error")
+    send_emails(4, keyed=True)
+    interrupt(1, 2, 3, 4)
+    assert redo(1) == ["Recorded that it did not happen.", "To be performed again"]
+    sql("SELECT idem_settle('issue-1', 'news', 'unsent', 'discard')")
+    before, after, _, state = redo(2)
+    assert "has no outgoing message" in before and state == "Not performed"
+    assert 'nothing will be performed for "effect:2"' in after and "first of" not in after
+
+    browser.click("Causes")
+    for number in (3, 4):
+        browser.element(f"[name='{answer(number)}'][value=redo]").click()
+    browser.click("Record the answers")
+    assert browser.text(".notice").endswith("This is the first of 2 warnings.")
 
 
 def test_a_replay_is_offered_where_it_helps(operator):
@@ -214,7 +307,7 @@ def test_a_colleagues_decision_costs_no_other_answer(browser):
         "4 Its lease has not ended, so it may still happen. It did not"]
     assert (stored(), stored(parked=True)) == ([2, 3], [4])
     browser.click("2")
-    assert "Abandoned and replayed by postgres" in browser.texts(".history dd")
+    assert "Recorded as not done by postgres" in browser.texts(".history dd")
 
 
 def test_skipped_answers_lead_back_to_the_causes(browser):

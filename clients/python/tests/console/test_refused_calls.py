@@ -234,7 +234,7 @@ def test_an_effect_with_several_records_has_one_tick(browser, operator):
     leave_out(browser, "refused", "Continue…")
     left_out, passed_over = browser.texts(".notice")
     assert left_out == 'Left out 1 of 3 effects for containing "refused".'
-    assert passed_over.startswith('Passed over 1 with "refused" in only some of their records.')
+    assert passed_over.startswith('Passed over 1 with "refused" in only some records.')
     give_period(browser)
     browser.click("Continue…")
     assert "Some effects have several records" in browser.text()

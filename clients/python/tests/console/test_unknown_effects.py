@@ -338,6 +338,16 @@ def test_a_redo_after_a_restore_needs_the_period_that_the_page_shows(operator, t
     assert numbers_in("abandoned") == [1, 2]
 
 
+def test_the_needed_period_begins_with_the_oldest_effect_that_is_not_done(operator):
+    interrupt(1, 1)
+    sql("SELECT idem_age('2 hours')")
+    start = now()
+    interrupt(2, 2)
+    page = last_step(operator, {"keys": key(2), "left_out": key(2), "start": start, "end": now()})
+    shown = "complete from (.*? UTC)"
+    assert re.search(shown, page.text)[1] == re.search(shown, paste(operator, key(2)).text)[1]
+
+
 def test_a_period_may_be_pasted_with_spaces_around_it(operator):
     interrupt(1, 2)
     period = {"keys": key(1), "start": " 2000-01-01 00:00 UTC ", "end": f" {now()} "}

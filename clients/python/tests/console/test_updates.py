@@ -1,4 +1,6 @@
 """A page that keeps itself up to date, and what it says of a replay."""
+import signal
+
 import pytest
 from consoles import sql
 from selenium.webdriver.common.keys import Keys
@@ -62,6 +64,41 @@ def test_updates_go_on_after_an_outage(browser):
     sql("CALL run_application(5)")
     wait_for_progress(browser, 5)
     assert not browser.element("#stale").is_displayed()
+
+
+@pytest.mark.one_edition
+def test_an_update_without_an_answer_is_reported_wherever_the_page_is(browser, operators_console):
+    browser.emulate(height=300)
+    replay(browser, "TimeoutError", "Replay 240 messages")
+    browser.script("scrollTo(0, document.body.scrollHeight)")
+    operators_console.process.send_signal(signal.SIGSTOP)
+    try:
+        browser.wait_for("!document.getElementById('stale').hidden")
+    finally:
+        operators_console.process.send_signal(signal.SIGCONT)
+    assert browser.script("return scrollY > 300 && document.elementFromPoint(550, 30).id == 'stale'")
+    browser.wait_for("document.getElementById('stale').hidden")
+
+
+@pytest.mark.one_edition
+def test_no_link_drops_answers_without_asking(browser):
+    def asks(label):
+        return browser.asks_before(lambda: browser.click(label))
+
+    def answer():
+        browser.element("[value=redo]").click()
+
+    interrupt(1, 51)
+    replay(browser, "TimeoutError: the payment", "Replay 240 messages")
+    for label in ("Stop updating", "Next"):
+        answer()
+        assert asks(label)
+    assert not asks("Previous")
+    answer()
+    assert browser.asks_before(lambda: browser.find("order-1001"))
+    browser.click("Causes")
+    answer()
+    assert not asks("Record the answers")
 
 
 def test_an_update_takes_no_other_pages_notice(operator):

@@ -1,5 +1,6 @@
 """Failures grouped by cause, and replaying or dismissing a whole cause."""
 from collections import defaultdict
+from uuid import UUID
 
 from flask import Blueprint, abort, flash, redirect, render_template, request, url_for
 from werkzeug import Response
@@ -91,6 +92,14 @@ SETTLE_CAUSE = """
     SELECT idem_settle_cause(%(consumer)s, %(entry)s, %(cause)s, %(action)s,
                              %(until)s) AS settled"""
 
+OUTGOING_OF_CAUSE = f"""
+    SELECT id, {_unknown.RECORD_ID} AS record_id
+    FROM idem_outbox JOIN idem_consumer USING (consumer_id)
+    WHERE name = %(consumer)s AND coalesce(cause, idem_cause(error)) = %(cause)s
+      AND stored_at <= %(until)s"""
+
+STILL_STORED = "SELECT count(*) FROM idem_outbox WHERE id = ANY (%(ids)s::uuid[])"
+
 
 def _cause_key() -> dict[str, str]:
     return {name: request.args[name] for name in ("consumer", "entry", "cause")}
@@ -107,6 +116,21 @@ def _count_replayable(database: Database, causes: list[Row], effects: list[Unkno
         key = (cause.consumer, cause.entry, cause.cause)
         states().divide(cause, unknown[key])
         cause.replayable = cause.messages - cause.unknown - never_retried.get(key, 0)
+
+
+def _to_delete(database: Database, cause: dict[str, str], action: str | None,
+               until: object) -> list[Row]:
+    """The outgoing messages that the action is asked to delete."""
+    if (cause["entry"], action) != ("unsent", "dismiss"):
+        return []
+    return database.rows(OUTGOING_OF_CAUSE, **cause, until=until)
+
+
+def _unfinished(database: Database, consumer: str, messages: list[Row]) -> list[UUID]:
+    """Those that are effects with an unfinished attempt, which a dismissal leaves out."""
+    records = {row.id for row in _unknown.unfinished(
+        database, [(consumer, message.record_id) for message in messages])}
+    return [message.id for message in messages if message.record_id in records]
 
 
 @pages.get("/causes")
@@ -151,8 +175,10 @@ def show() -> str:
     asks = (action in ("replay", "dismiss") and cause.cause is not None
             and database.may_call("idem_settle_cause", cause.consumer))
     candidates = database.rows(CANDIDATES.format(messages=query), **key) if asks else []
+    to_delete = _to_delete(database, key, action, cause.last_at) if asks else []
     return render_template("cause.html", cause=cause, key=key, messages=messages, action=action,
                            asks=asks, sample=varied(candidates), unknown=unknown,
+                           left_out=len(_unfinished(database, cause.consumer, to_delete)),
                            waiting=waiting_by_cause(database, cause.consumer), **paging())
 
 
@@ -172,17 +198,25 @@ def _report(action: str, settled: int, confirmed: int) -> None:
 def settle() -> Response:
     action = request.args["action"]
     confirmed = request.form.get("messages", type=int) or abort(400)
-    database = connect()
-    settled = database.row(SETTLE_CAUSE, **_cause_key(), action=action,
-                           until=request.form["until"]).settled
+    database, cause, until = connect(), _cause_key(), request.form["until"]
+    to_delete = _to_delete(database, cause, action, until)
+    settled = database.row(SETTLE_CAUSE, **cause, action=action, until=until).settled
+    left_out = _unfinished(database, cause["consumer"], to_delete)
+    # An inbox of version 3.0 deletes them too.
+    if database.row(STILL_STORED, ids=left_out).count < len(left_out):
+        raise Problem(409, "This would delete effects whose attempt is unfinished",
+                      "Nothing was changed. Settle those effects first, or update the inbox.")
     # "until" leaves out newer messages, but older ones may have come to fail this way too.
     if settled > confirmed:
         raise Problem(409, "This cause has grown",
                       f"You confirmed {confirmed:,}, but it now covers {settled:,} messages. "
                       "Nothing was changed; look at them again before you decide.")
     if action == "replay" and settled:
-        _replays.follow(database, **_cause_key(), until=request.form["until"])
+        _replays.follow(database, **cause, until=until)
     database.commit()
+    if left_out:
+        flash(f"Left out {len(left_out):,} effect{'' if len(left_out) == 1 else 's'} "
+              "whose attempt is unfinished.", "warning")
     _report(action, settled, confirmed)
     return redirect(url_for(".show_all", watch=1 if action == "replay" else None), 303)
 

@@ -29,7 +29,7 @@ CONTENTS = f"""
            reason AS error, headers, body, payload
     FROM idem_letter WHERE {OF_MESSAGE}
     UNION ALL
-    SELECT 'mismatch ' || encode(fingerprint, 'hex'), left(encode(fingerprint, 'hex'), 8),
+    SELECT 'mismatch ' || encode(fingerprint, 'hex'), NULL,
            CASE fingerprint WHEN '' THEN 'letter' ELSE 'mismatch' END,
            dismissed_at IS NOT NULL, first_at,
            delivered_to ->> 'reason', delivered_to -> 'headers', NULL, delivered_to -> 'payload'

@@ -13,8 +13,8 @@ DONE = {"replay": "Replayed.", "dismiss": "Dismissed.",
         "adopt": "Adopted and replayed. The first content is kept as the original.",
         "discard": "Discarded. None of its outgoing messages will be published.",
         "skip": "Skipped. The messages behind it can leave.",
-        "done": "Completed. Its outgoing message is deleted.",
-        "redo": "Abandoned. Its outgoing message is due now.",
+        "done": "Recorded as done.",
+        "redo": "Recorded that it did not happen.",
         "complete": "Completed.", "abandon": "Abandoned. Its next delivery starts a new attempt."}
 
 LARGEST_PREVIEW = 2000
@@ -131,7 +131,7 @@ def _consumers_of(database: Database, message_id: str) -> list[str]:
 def _corrections(database: Database, key: dict[str, str], letter: Row,
                  entries: list[Row]) -> dict[str, _content.Content]:
     """The contents of the mismatches that the letter can adopt, by their entries."""
-    if not (database.can_adopt and letter and letter.kind == "message" and not letter.settled_at):
+    if not (letter and letter.kind == "message" and not letter.settled_at):
         return {}
     contents = [_content.load(database, key, each.entry, LARGEST_PREVIEW)
                 for each in entries if each.reason == "mismatch"]
@@ -210,6 +210,8 @@ def confirm() -> str:
     is_discard = action == "discard" and database.reads_contents
     return render_template(
         "confirm.html", key=key, entry=entry, action=action, skipped=skipped,
+        lacks_message=(action == "redo" and database.reads_contents
+                       and not _effects.sender_of(database, key)),
         line=_lines.line_of(database, key) if entry == "letter" else None,
         outgoing=database.row(OUTGOING, **key) if is_discard else None,
         effect=_effects.unfinished_of(database, key) if is_discard else None)

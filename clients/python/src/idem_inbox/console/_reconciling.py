@@ -183,8 +183,8 @@ def _containing(compared: Comparison, text: str, any_record: bool) -> set[str]:
     if keys:
         flash(f"Left out {len(keys):,} of {len(hits):,} effects for containing {quoted}.")
     if found - keys:
-        flash(f"Passed over {len(found - keys):,} with {quoted} in only some of their records. "
-              "Decide those yourself; effects with several records come first.", "warning")
+        flash(f"Passed over {len(found - keys):,} with {quoted} in only some records. Effects with "
+              "several records come first in the list, for you to decide.", "warning")
     return keys
 
 
@@ -222,8 +222,8 @@ def go_to_step() -> Response:
     if text := form.get("containing", "").strip():
         left_out |= _containing(Comparison(database, draft), text, "any_record" in form)
         step = "review" if step == "confirm" else step
-    _drafts.put(_draft_key(), Draft(draft.log, left_out, form.get("start", draft.start).strip(),
-                                    form.get("end", draft.end).strip()))
+    _drafts.put(_draft_key(), Draft(draft.log, left_out, form.get("start", "").strip(),
+                                    form.get("end", "").strip()))
     return redirect(url_for(f".{step}", **_scope()), 303)
 
 

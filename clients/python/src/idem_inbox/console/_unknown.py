@@ -96,7 +96,7 @@ class Listing:
     counts: Counter[tuple[str, str | None]]
 
 
-def _unfinished(database: Database, records: list[tuple[str, str]]) -> list[Row]:
+def unfinished(database: Database, records: list[tuple[str, str]]) -> list[Row]:
     """Those of the records, each a consumer and an id, that have an attempt open."""
     return database.rows(UNFINISHED, consumers=[consumer for consumer, _ in records],
                          ids=[record_id for _, record_id in records])
@@ -109,7 +109,7 @@ def find(database: Database, consumer: str | None) -> list[UnknownEffect]:
     if database.reads_contents:
         outgoing = database.rows(OUTGOING, consumer=consumer, ids=[each for _, each in found])
         records = {(row.consumer, row.record_id) for row in outgoing} | found.keys()
-        for row in _unfinished(database, list(records)):
+        for row in unfinished(database, list(records)):
             known = found.setdefault((row.consumer, row.id), UnknownEffect(**vars(row)))
             known.since, known.until = row.since, row.lease_until
             known.is_carried_over = row.is_carried_over

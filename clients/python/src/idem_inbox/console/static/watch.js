@@ -1,6 +1,7 @@
 // Keeps a page up to date in place. A reload would take away the focus, the notices and the input.
-/* global document, DOMParser, location */
+/* global AbortSignal, document, DOMParser, location */
 const INTERVAL_MS = 3000;
+const TIMEOUT_MS = 10000;
 
 // Nodes that agree in this are the same thing, so no button ever turns into another.
 function identity(node) {
@@ -53,7 +54,10 @@ function update(node, fresh) {
 // Returns null if the console or its database does not answer.
 async function fetchPage() {
   try {
-    const response = await fetch(location.href, { headers: { "Idem-Update": "yes" } });
+    const response = await fetch(location.href, {
+      headers: { "Idem-Update": "yes" },
+      signal: AbortSignal.timeout(TIMEOUT_MS),
+    });
     if (!response.ok) return null;
     return new DOMParser().parseFromString(await response.text(), "text/html").getElementById("page");
   } catch {
