@@ -71,7 +71,10 @@ class Browser:
 
     def navigate(self, action):
         """Performs an action that loads a page, and waits for that page."""
-        self.script("window.isOld = true")
+        # Back can return to this very page. One that shows a draft then loads itself again.
+        self.script("""
+            window.isOld = true;
+            onpageshow = () => window.isOld = !!document.querySelector('[data-draft]')""")
         action()
         self.wait_for("!window.isOld && document.readyState == 'complete'")
 

@@ -76,7 +76,8 @@ def test_an_update_without_an_answer_is_reported_wherever_the_page_is(browser, o
         browser.wait_for("!document.getElementById('stale').hidden")
     finally:
         operators_console.process.send_signal(signal.SIGCONT)
-    assert browser.script("return scrollY > 300 && document.elementFromPoint(550, 30).id == 'stale'")
+    assert browser.script("return scrollY") > 300
+    assert browser.script("return document.elementFromPoint(550, 30).id") == "stale"
     browser.wait_for("document.getElementById('stale').hidden")
 
 

@@ -253,9 +253,9 @@ def confirm() -> str | tuple[str, int]:
     redone = compared.redone(period)
     _unknown.add_excerpts(database, redone)
     return _render(
-        "confirm_keys.html", compared, period=period, needed=_needed(compared.others), redone=redone,
-        unlogged=_unlogged(database, compared.draft.log, *period) if period and redone else [],
-        decisions=json.dumps(compared.decisions(period)))
+        "confirm_keys.html", compared, period=period, needed=_needed(compared.others),
+        redone=redone, decisions=json.dumps(compared.decisions(period)),
+        unlogged=_unlogged(database, compared.draft.log, *period) if period and redone else [])
 
 
 @pages.post("/confirm")

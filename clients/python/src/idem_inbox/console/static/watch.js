@@ -1,5 +1,5 @@
 // Keeps a page up to date in place. A reload would take away the focus, the notices and the input.
-/* global AbortSignal, document, DOMParser, location */
+/* global document, DOMParser, location */
 const INTERVAL_MS = 3000;
 const TIMEOUT_MS = 10000;
 
