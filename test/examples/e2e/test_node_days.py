@@ -125,14 +125,16 @@ def test_an_outage_behind_a_pooler_leaves_the_pool_whole(
     earlier, during, _ = messages
     pooled = consumers(recipe, inbox, "billing", port("BOUNCER"))
     name = pooled.database.info.dbname
-    daemons.start_pgbouncer(*without_prepared_statements(), "query_wait_timeout = 1", user=name)
+    daemons.start_pgbouncer(*without_prepared_statements(), user=name)
     with ExitStack() as stack:
         stack.callback(pooled.stop)
         pooler = stack.enter_context(connect(
             host="127.0.0.1", port=port("BOUNCER"), dbname="pgbouncer", user="postgres"))
         pooled.expect_once(earlier)
         pooler.execute(f"PAUSE {name}")
+        pooler.execute("SET query_wait_timeout = 1")
         assert pooled.ask(f"once {during}") == "error"
+        pooler.execute("SET query_wait_timeout = 0")
         pooler.execute(f"RESUME {name}")
         # One more delivery can fail on the pool's dead connection.
         assert any(pooled.ask(f"once {earlier}") == "ok" for _ in range(2))
