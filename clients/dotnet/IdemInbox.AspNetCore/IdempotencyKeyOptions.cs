@@ -23,7 +23,7 @@ public sealed class IdempotencyKeyOptions
     public string? Consumer { get; set; }
 
     /// <inheritdoc cref="IdemInbox.UnsavedChanges"/>
-    public UnsavedChanges UnsavedChanges { get; set; } = UnsavedChanges.Auto;
+    public UnsavedChanges UnsavedChanges { get; set; } = UnsavedChanges.Fail;
 
     /// <summary>
     /// Returns the callback that publishes the messages of <see cref="IdempotencyKeyEndpoints.GetInboxOutbox"/> after the

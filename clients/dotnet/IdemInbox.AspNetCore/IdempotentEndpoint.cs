@@ -14,8 +14,6 @@ internal sealed record HeldKey(NpgsqlConnection Connection, ClaimOutbox Outbox);
 // Claims the key, runs the handler, commits, and only then responds.
 internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerContext, IdempotencyKeyOptions options)
 {
-    private bool hasWarned;
-
     public async Task InvokeAsync(HttpContext http, RequestDelegate handler)
     {
         if (http.Request.Method is "GET" or "HEAD" or "OPTIONS")
@@ -98,26 +96,16 @@ internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerCo
         if (context == null)
             return await DataSource(http).ProcessAsync(
                 claim, async connection => await StoreAsync(http, connection, claim, await work(connection)), http.RequestAborted);
-        using var changes = new HandlerChanges(context, options.UnsavedChanges);
         try
         {
             return await new SingleTry(context).ExecuteAsync(() => InboxOfDbContext.ProcessOnceAsync(context, claim, async transaction =>
             {
-                await changes.BeginAsync(http.RequestAborted);
                 var response = await work(transaction.Connection);
                 await transaction.EndWorkAsync();
-                var mustSave = await changes.MustSaveAsync(http.RequestAborted);
-                if (changes.Dropped.Count > 0 && options.UnsavedChanges == UnsavedChanges.Auto)
-                    throw new InvalidOperationException(
-                        $"{claim.Consumer} left changes to {string.Join(", ", changes.Dropped)} that may or may not be meant to be " +
-                        "saved, so the request is rolled back. Call SaveChanges(), or set IdempotencyKeyOptions.UnsavedChanges " +
-                        "to Save, or to Discard if they only shape the response.");
-                if (mustSave)
+                if (options.UnsavedChanges == UnsavedChanges.Save)
                     await transaction.SaveAsync(http.RequestAborted);
-                if (changes.Dropped.Count > 0)
-                    LogUnsaved(Log(http), claim.Consumer, changes.Dropped);
-                if (changes.Assigned.Count > 0 && !Interlocked.Exchange(ref hasWarned, true))
-                    LogAssigned(Log(http), claim.Consumer, changes.Assigned);
+                else
+                    CheckUnsaved(http, context, claim.Consumer);
                 await StoreAsync(http, transaction.Connection, claim, response);
             }, http.RequestAborted));
         }
@@ -126,6 +114,28 @@ internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerCo
             context.ChangeTracker.Clear();      // later middleware must not save a failed request's changes
             throw;
         }
+    }
+
+    // Throws unless the options say what becomes of the changes that the handler has left.
+    private void CheckUnsaved(HttpContext http, DbContext context, string consumer)
+    {
+        string entities;
+        try
+        {
+            entities = string.Join(", ", context.ChangeTracker.Entries().Where(entry => entry.State != EntityState.Unchanged)
+                .Select(entry => entry.Metadata.DisplayName()).Distinct().Order(StringComparer.Ordinal));
+        }
+        catch (InvalidOperationException error) when (error is not ObjectDisposedException)
+        {
+            entities = $"an entity ({error.Message})";     // EF Core refuses some changes as it detects them, as of a key
+        }
+        if (entities == "")
+            return;
+        if (options.UnsavedChanges != UnsavedChanges.Discard)
+            throw new InvalidOperationException(
+                $"{consumer} left changes to {entities} that may or may not be meant to be saved, so the request is rolled back. " +
+                "Call SaveChanges(), or set IdempotencyKeyOptions.UnsavedChanges to Save, or to Discard if they only shape the response.");
+        LogUnsaved(Log(http), consumer, entities);
     }
 
     // The work has committed, so a failure here must not look like a failed request.
@@ -190,16 +200,8 @@ internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerCo
     private static partial void LogTooLarge(ILogger log, string consumer);
 
     [LoggerMessage(LogLevel.Warning, "{Consumer} left changes to {Entities} that were not saved; " +
-        "that is right for a column that it also updated directly, as with ExecuteUpdate(); " +
-        "otherwise, to keep them, call SaveChanges() or set IdempotencyKeyOptions.UnsavedChanges")]
-    private static partial void LogUnsaved(ILogger log, string consumer, IEnumerable<string> entities);
-
-    [LoggerMessage(LogLevel.Warning,
-        "{Consumer} assigned to {Entities} without calling SaveChanges(), and that was saved; " +
-        "set IdempotencyKeyOptions.UnsavedChanges to Save if this is intended, " +
-        "or to Discard if it only shapes the response")]
-    private static partial void LogAssigned(
-        ILogger log, string consumer, IEnumerable<string> entities);
+        "to keep them, call SaveChanges() or set IdempotencyKeyOptions.UnsavedChanges to Save")]
+    private static partial void LogUnsaved(ILogger log, string consumer, string entities);
 
     [LoggerMessage(LogLevel.Warning, "A message of {Consumer} was not published, and waits for that consumer's sweeper")]
     private static partial void LogUnsent(ILogger log, string consumer, Exception error);

@@ -4,8 +4,8 @@ using Microsoft.EntityFrameworkCore.Metadata;
 
 namespace IdemInbox;
 
-// Changes that a handler gave up, and that the inbox must not save for it. EF Core keeps tracking them after a rollback
-// or a failed save, so that the handler can try again. They are therefore discarded only once the handler has returned.
+// Changes that a handler gave up, and that the inbox must not save for it. EF Core keeps tracking them after a rollback,
+// so that the handler can try again. They are therefore discarded only once the handler has returned.
 internal sealed class AbandonedChanges(DbContext context)
 {
     private readonly Stack<(Change Before, Change After)> abandoned = [];
@@ -15,26 +15,26 @@ internal sealed class AbandonedChanges(DbContext context)
         .Where(entry => entry.State != EntityState.Unchanged)
         .ToDictionary(entry => entry.Entity, ChangeOf, ReferenceEqualityComparer.Instance);
 
-    // Abandons what has changed since Pending() returned this. Null stands for everything.
-    public void AbandonSince(Dictionary<object, Change>? before)
+    // Abandons what has changed since Pending() returned this.
+    public void AbandonSince(Dictionary<object, Change> before)
     {
         var pending = Pending();
         foreach (var (entity, change) in pending)
-            abandoned.Push((before?.GetValueOrDefault(entity) ?? new(change.Entry, EntityState.Unchanged, []), change));
-        foreach (var (entity, change) in before ?? [])
+            abandoned.Push((before.GetValueOrDefault(entity) ?? new(change.Entry, EntityState.Unchanged, []), change));
+        foreach (var (entity, change) in before)
             if (!pending.ContainsKey(entity))
                 abandoned.Push((change, ChangeOf(change.Entry)));
     }
 
     public void Clear() => abandoned.Clear();
 
-    // Returns the entries that lost a change. What the handler has changed again since then stays.
-    public List<EntityEntry> Discard()
+    // Returns how many entries lost a change. What the handler has changed again since then stays.
+    public int Discard()
     {
-        var discarded = new List<EntityEntry>();
+        var discarded = 0;
         while (abandoned.TryPop(out var next))
             if (next.After.Entry.State == next.After.State && Undo(next.After.Entry, next.Before, next.After))
-                discarded.Add(next.After.Entry);
+                discarded++;
         return discarded;
     }
 

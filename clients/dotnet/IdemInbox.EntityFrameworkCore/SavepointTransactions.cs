@@ -39,7 +39,7 @@ internal sealed partial class SavepointTransactions(IRelationalConnection connec
     {
         if (Open is { } savepoint)
             await savepoint.DisposeAsync();
-        if (rolledBack.Discard() is { Count: > 0 and var count } && logs.CreateLogger(nameof(IdemInbox)) is var log)
+        if (rolledBack.Discard() is > 0 and var count && logs.CreateLogger(nameof(IdemInbox)) is var log)
             LogDiscarded(log, count);
     }
 

@@ -4,7 +4,6 @@ using IdemInbox;
 using Microsoft.EntityFrameworkCore;
 using Microsoft.EntityFrameworkCore.Infrastructure;
 using Microsoft.EntityFrameworkCore.Storage;
-using Npgsql;
 
 namespace Packages;
 
@@ -107,7 +106,6 @@ public class Baskets(DbContextOptions<Baskets> options) : DbContext(options)
             Action action = step switch
             {
                 "save" => () => SaveChanges(),
-                "save and keep" => () => SaveChanges(acceptAllChangesOnSuccess: false),
                 "save fails" => () => Assert.Throws<DbUpdateException>(() => SaveChanges()),
                 "begin" => () => Database.BeginTransaction(),
                 "commit" => Database.CommitTransaction,
@@ -118,7 +116,6 @@ public class Baskets(DbContextOptions<Baskets> options) : DbContext(options)
                     ChangeTracker.Clear();
                     basket = Load(id);
                 },
-                "detect" => ChangeTracker.DetectChanges,
                 "total" => () => basket.Total += 2,
                 "note" => () => basket.Note = "new",
                 "id" => () => basket.Id = 0,
@@ -128,24 +125,6 @@ public class Baskets(DbContextOptions<Baskets> options) : DbContext(options)
                 "update" => () => Update(basket),
                 "bulk" => () => Set<Basket>().Where(row => row.Id == id)
                     .ExecuteUpdate(set => set.SetProperty(row => row.Total, row => row.Total + 2)),
-                "bulk lines" => () => Set<BasketLine>().Where(row => row.Id == basket.Lines[0].Id)
-                    .ExecuteUpdate(set => set.SetProperty(row => row.Title, "x")),
-                "bulk delete" => () =>
-                    Set<BasketLine>().Where(row => row.Id == basket.Lines[0].Id).ExecuteDelete(),
-                "raw" => () => Database.ExecuteSql(
-                    $"""UPDATE "Basket" SET "Total" = "Total" + 2 WHERE "Id" = {id}"""),
-                "raw parts" => () => Database.ExecuteSql($"""
-                    UPDATE "Basket" SET "Address_Town" = 'city', "Box_Size" = 3,
-                        "Extras" = {"""[{"Size": 1}, {"Size": 2}]"""}::jsonb
-                    WHERE "Id" = {id}
-                    """),
-                "npgsql" => () => new NpgsqlCommand(
-                    $"""UPDATE "Basket" SET "Total" = "Total" + 2 WHERE "Id" = {id}""",
-                    (NpgsqlConnection)Database.GetDbConnection()).ExecuteNonQuery(),
-                "insert line" => () => Database.ExecuteSql(
-                    $"""INSERT INTO "BasketLine" ("Title", "BasketId") VALUES ('0', {id})"""),
-                "rename first" => () => basket.Lines[0].Title = "y",
-                "rename second" => () => basket.Lines[1].Title = "z",
                 "add" => () => Add(new BasketLine { Title = "c", Basket = basket }),
                 "add invalid" => () => Add(new BasketLine { Title = null!, Basket = basket }),
                 "add line" => () => basket.Lines.Add(new() { Title = "d" }),
@@ -157,8 +136,6 @@ public class Baskets(DbContextOptions<Baskets> options) : DbContext(options)
                 "remove line" => () => basket.Lines.RemoveAt(0),
                 "remove basket" => () => Remove(basket),
                 "break cycles" => () => basket.Lines.ForEach(line => line.Basket = null!),
-                "hide lines" => () => basket.Lines = null!,
-                "filter lines" => () => basket.Lines = [basket.Lines[0]],
                 _ => throw new ArgumentException(step),
             };
             action();

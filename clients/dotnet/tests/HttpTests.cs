@@ -20,7 +20,7 @@ public class HttpOnPortable(PortableEdition edition) : HttpTests(edition);
 public class OrdersController(BookstoreContext context) : ControllerBase
 {
     [HttpPost("/controller")]
-    public IActionResult Post(Reservation reservation) => Created("/orders/1", context.Add(reservation).Entity);
+    public IActionResult Post(Reservation reservation) => Created("/orders/1", HttpTests.Save(context, reservation));
 }
 
 [ApiController, RequireIdempotencyKey]
@@ -90,7 +90,7 @@ public abstract class HttpTests(Edition edition) : EditionTests(edition), IAsync
             await respond(http);
         });
         app.MapPost("/indirect", (HttpContext http, Reservation order) =>
-            http.RequestServices.GetRequiredService<BookstoreContext>().Add(order).Entity).RequireIdempotencyKey<BookstoreContext>();
+            Save(http.RequestServices.GetRequiredService<BookstoreContext>(), order)).RequireIdempotencyKey<BookstoreContext>();
         group.MapPost("/outside", (NpgsqlDataSource source) => source.CreateCommand(Edition.Insert(Name, 1)).ExecuteNonQueryAsync());
         group.MapPost("/factory", ([FromServices] IDbContextFactory<BookstoreContext>? contexts) => "done");
         group.Map("/any", () => "any");
@@ -108,7 +108,7 @@ public abstract class HttpTests(Edition edition) : EditionTests(edition), IAsync
             await context.SaveChangesAsync();
             await respond(http);
         });
-        app.MapPost("/lambda", [RequireIdempotencyKey] (Reservation order, BookstoreContext context) => context.Add(order).Entity);
+        app.MapPost("/lambda", [RequireIdempotencyKey] (Reservation order, BookstoreContext context) => Save(context, order));
         app.MapPost("/method", Attributed);
         group.MapPost("/both", Attributed);
         app.MapPost("/short", Attributed).ShortCircuit();
@@ -117,7 +117,14 @@ public abstract class HttpTests(Edition edition) : EditionTests(edition), IAsync
         await app.StartAsync();
     }
 
-    [RequireIdempotencyKey(Context = typeof(BookstoreContext))]
+    public static Reservation Save(BookstoreContext context, Reservation order)
+    {
+        context.Add(order);
+        context.SaveChanges();
+        return order;
+    }
+
+    [RequireIdempotencyKey(Context = typeof(BookstoreContext), UnsavedChanges = UnsavedChanges.Save)]
     static Reservation Attributed(HttpContext http, Reservation order) =>
         http.RequestServices.GetRequiredService<BookstoreContext>().Add(order).Entity;
 
@@ -267,12 +274,12 @@ public abstract class HttpTests(Edition edition) : EditionTests(edition), IAsync
     [Fact]
     public async Task The_attribute_applies_to_its_controller_and_rolls_back_a_failure()
     {
-        await Expect(201, Post("/opt-in/controller", key: null));
         await Expect(400, Post("/opt-in/class", key: null));
         await Expect(500, Post("/opt-in/class", title: "Emma"));
         Assert.Empty(await Orders());
         await Expect(201, Post("/opt-in/class"));
-        Assert.Equal("1", await Orders());
+        await Expect(201, Post("/opt-in/controller", key: null));
+        Assert.Equal("1 1", await Orders());
     }
 
     [Fact]

@@ -38,7 +38,7 @@ if (mode is "npgsql" or "efcore")
 
 var app = builder.Build();
 app.MapPost("/orders", (OrderPlaced order, BookstoreContext context) => context.Reserve("nuget-http", order))
-    .RequireIdempotencyKey(options => options.Caller = _ => "test");
+    .RequireIdempotencyKey(options => (options.Caller, options.UnsavedChanges) = (_ => "test", UnsavedChanges.Save));
 await app.RunAsync($"http://127.0.0.1:{builder.Configuration["HTTP_PORT"]}");
 
 // Prints the ids that it handles. The cluster runs inside the producer.
