@@ -35,7 +35,7 @@ internal static class InterceptedCommit
                 throw CommitCheck.Unconfirmed();
             // If an interceptor has ended the transaction, the status tells how.
             if (!decision.IsSuppressed && inner.IsOn(connection.DbConnection) && ClaimTransaction.IsOpen(inner))
-                await inner.CommitAsync(cancellation);
+                await CommitTimer.CommitAsync(inner, cancellation);
             if ((!checksFirst || (decision.IsSuppressed && !allowsDryRun))
                 && await StatusAsync(connection, xid, cancellation) is not "committed")
                 throw CommitCheck.Unconfirmed();

@@ -75,7 +75,7 @@ internal sealed class DataSourceDriver : IDriver
             });
             await (held != null
                 ? FinishCursor.RunAsync(connection, commit: true, cancellation, held.IsPrepared, lent.IsGuarded)
-                : transaction.CommitAsync(cancellation));   // keeps the record of a mismatch
+                : CommitTimer.CommitAsync(transaction, cancellation));   // keeps the record of a mismatch
             return held;
         }, needsReset: true, cancellation);
     }

@@ -34,7 +34,9 @@ internal static class FinishCursor
                 await batch.PrepareAsync(cancellation);
             if (!commit)
                 return (string?)await batch.ExecuteScalarAsync(cancellation);
+            var timer = new CommitTimer(batch.Timeout, cancellation);
             await batch.ExecuteNonQueryAsync(cancellation);
+            timer.Check();
             return null;
         }
         catch (PostgresException error) when (HasNoClaim(error))

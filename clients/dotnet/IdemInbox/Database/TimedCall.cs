@@ -7,15 +7,12 @@ namespace IdemInbox;
 // own, so that Transactions can give it up wherever it hangs.
 internal sealed class TimedCall : IDisposable
 {
-    // Npgsql's timer may fire a clock tick early.
-    private const int ClockSlackMs = 50;
-
     private static readonly TimeSpan TimeToReact = TimeSpan.FromSeconds(1);
 
     private readonly Lock gate = new();
     private readonly CancellationTokenSource limit, interrupt = new();
     private bool isConnectionHeld;
-    private long commandDeadline = long.MaxValue;
+    private CommitTimer commit;
 
     public TimedCall(TimeSpan time, CancellationToken abort)
     {
@@ -41,9 +38,7 @@ internal sealed class TimedCall : IDisposable
 
     public bool IsCommitting { get; private set; }
 
-    // Npgsql cancels a COMMIT at its Command Timeout. If that was waiting for the synchronous
-    // standby, the server reports success, with a warning that client_min_messages can hide.
-    public bool MayHaveCancelledCommit => Environment.TickCount64 >= commandDeadline;
+    public bool MayHaveCancelledCommit => commit.HasRunOut;
 
     public void NoteConnection(NpgsqlConnection connection)
     {
@@ -70,8 +65,7 @@ internal sealed class TimedCall : IDisposable
     {
         Expired.ThrowIfCancellationRequested();
         IsCommitting = true;
-        if (Connection!.CommandTimeout is > 0 and var seconds)
-            commandDeadline = Environment.TickCount64 + 1000L * seconds - ClockSlackMs;
+        commit = new(Connection!.CommandTimeout, Token);
     }
 
     // Once the call has expired, this answer is final.

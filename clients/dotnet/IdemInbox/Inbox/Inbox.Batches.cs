@@ -105,7 +105,7 @@ public static partial class Inbox
         if (guarded)
             await CommitGuard.RemoveAsync(connection, cancellation);
         await connection.FinishAsync(first.Schema, cancellation);
-        await transaction.CommitAsync(cancellation);
+        await CommitTimer.CommitAsync(transaction, cancellation);
 
         // A second copy of a failed message was reported as a duplicate, but must not be acknowledged.
         return [.. ids.Select((id, i) => errors.TryGetValue(id, out var error) ? new(null, error) : new ClaimResult(outcomes[i]))];

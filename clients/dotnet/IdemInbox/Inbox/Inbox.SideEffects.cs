@@ -106,11 +106,13 @@ public static partial class Inbox
         await Installation.CheckOnceAsync(connection, claim, Needs.Nothing, cancellation);
         await using var command = connection.Command(
             sql, [Sql.Id(claim.MessageId), Sql.Text(claim.Consumer), .. more], claim.MaxWait);
+        var timer = new CommitTimer(command.CommandTimeout, cancellation);
         await using var reader = await command.ExecuteReaderAsync(cancellation);
         await reader.ReadAsync(cancellation);
         var row = new object[reader.FieldCount];
         reader.GetValues(row);
         await reader.NextResultAsync(cancellation);     // the commit's result follows the row
+        timer.Check();
         return row;
     }
 }

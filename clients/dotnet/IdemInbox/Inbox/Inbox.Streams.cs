@@ -68,7 +68,7 @@ public static partial class Inbox
             await CommitGuard.RemoveAsync(connection, cancellation);
         await (outcomes.Contains(Outcome.Claimed)
             ? FinishCursor.RunAsync(connection, commit: true, cancellation)
-            : transaction.CommitAsync(cancellation));
+            : CommitTimer.CommitAsync(transaction, cancellation));
         return Array.ConvertAll(outcomes, trace.Record);
     }
 
@@ -91,7 +91,7 @@ public static partial class Inbox
         CancellationToken cancellation = default)
     {
         await using var connection = await ClaimTransaction.OpenAsync(database, cancellation);
-        return Sql.ToOutcome(await connection.ScalarAsync(
+        return Sql.ToOutcome(await CommitTimer.AutocommitAsync(connection,
             $"SELECT {Sql.Prefix(claim.Schema)}idem_dead_position($1, $2, $3, $4, $5, $6)::text",
             [Sql.Text(claim.Stream), Sql.Bigint(claim.Position), Sql.Text(claim.Consumer), Reason(reason),
                 Sql.Jsonb(payload), Sql.Bigint(claim.After)], cancellation));

@@ -33,6 +33,7 @@ public static partial class Inbox
 
     /// <summary>
     /// Claims, runs the commands and commits in one round trip. A mismatch is not recorded in idem_attention.
+    /// On the portable edition, a duplicate takes further round trips, to wait for any synchronous standby.
     /// </summary>
     /// <exception cref="InvalidOperationException">In a TransactionScope.</exception>
     public static Task<Outcome> ProcessAtOnceAsync(
@@ -49,7 +50,7 @@ public static partial class Inbox
         CancellationToken cancellation = default)
     {
         await using var connection = await ClaimTransaction.OpenAsync(database, cancellation);
-        return await connection.ScalarAsync($"SELECT {Sql.Prefix(claim.Schema)}idem_dead($1, $2, $3, $4)",
+        return await CommitTimer.AutocommitAsync(connection, $"SELECT {Sql.Prefix(claim.Schema)}idem_dead($1, $2, $3, $4)",
             [Sql.Id(claim.MessageId), Sql.Text(claim.Consumer), Reason(reason), Sql.Jsonb(payload)],
             cancellation) is true;
     }
