@@ -7,6 +7,7 @@ using Wolverine;
 using Wolverine.Configuration;
 using Wolverine.Persistence.Durability;
 using Wolverine.Runtime;
+using Wolverine.Transports.Sending;
 
 namespace IdemInbox;
 
@@ -72,7 +73,8 @@ internal sealed partial class OutgoingEnvelopes(MessageContext messages)
             && WolverineInternals.OutboxIn(database.Database.CurrentTransaction!.GetDbTransaction(), store) is { } outbox)
             await StoreAsync(outbox);
         else if (hasClaim && unstored.Find(MustBeStored) is { } envelope)
-            throw Unstorable(envelope, $"Give Wolverine's message store and {database.GetType().Name} the same connection string.");
+            throw Unstorable(envelope, $"Give Wolverine's message store and {database.GetType().Name} the same connection string" +
+                (SafeEndpoints.IsInProcess(envelope.Destination) ? ", or accept that by calling BufferedInMemory() on the queue." : "."));
     }
 
     // Returns the message's store if the context's transaction can write to it.
@@ -110,14 +112,15 @@ internal sealed partial class OutgoingEnvelopes(MessageContext messages)
 
     // Whoever waits for a reply has a timeout. SignalR's replies go to the listener's own address.
     private bool MustBeStored(Envelope envelope) =>
-        !envelope.IsResponse && envelope.Destination != messages.Envelope?.ReplyUri && !SafeEndpoints.IsInProcess(envelope.Destination)
-        && (envelope.Destination != messages.Envelope?.Destination || CanBeDurable(envelope));
+        !envelope.IsResponse && envelope.Destination != messages.Envelope?.ReplyUri && (SafeEndpoints.IsInProcess(envelope.Destination)
+            ? IsDurable(envelope) && SafeEndpoints.IsMadeDurable(AgentOf(envelope).Endpoint, messages.Runtime)
+            : envelope.Destination != messages.Envelope?.Destination || CanBeDurable(envelope));
 
-    private bool CanBeDurable(Envelope envelope) =>
-        messages.Runtime.Endpoints.GetOrBuildSendingAgent(envelope.Destination!).Endpoint.SupportsMode(EndpointMode.Durable);
+    private ISendingAgent AgentOf(Envelope envelope) => messages.Runtime.Endpoints.GetOrBuildSendingAgent(envelope.Destination!);
 
-    private bool IsDurable(Envelope envelope) =>
-        messages.Storage is not NullMessageStore && messages.Runtime.Endpoints.GetOrBuildSendingAgent(envelope.Destination!).IsDurable;
+    private bool CanBeDurable(Envelope envelope) => AgentOf(envelope).Endpoint.SupportsMode(EndpointMode.Durable);
+
+    private bool IsDurable(Envelope envelope) => messages.Storage is not NullMessageStore && AgentOf(envelope).IsDurable;
 
     private List<Envelope> Unstored() => [.. messages.Outstanding.Where(envelope => !stored.Contains(envelope) && IsDurable(envelope))];
 

@@ -3,6 +3,7 @@ using Microsoft.Extensions.Options;
 using Wolverine.Configuration;
 using Wolverine.Persistence.Durability;
 using Wolverine.Runtime;
+using Wolverine.Transports.Local;
 
 namespace IdemInbox;
 
@@ -12,8 +13,15 @@ internal sealed class SafeEndpoints(UnclaimedHandlers unclaimed) : IEndpointPoli
 {
     public static bool IsInProcess(Uri? address) => address?.Scheme is null or "local" or "stub";
 
+    // LocalQueueFor<T>() is the exception that Wolverine applies before the policies, so its choice has to be asked for.
+    public static bool IsMadeDurable(Endpoint endpoint, IWolverineRuntime runtime) =>
+        endpoint is LocalQueue { Role: not EndpointRole.System } && runtime.Storage is not NullMessageStore
+        && !WolverineInternals.HasChosenMode(endpoint);
+
     public void Apply(Endpoint endpoint, IWolverineRuntime runtime)
     {
+        if (IsMadeDurable(endpoint, runtime))
+            endpoint.Mode = EndpointMode.Durable;
         if (endpoint.Role == EndpointRole.System || IsInProcess(endpoint.Uri))
             return;
         var hasStore = runtime.Storage is not NullMessageStore;

@@ -26,18 +26,23 @@ internal static class WolverineInternals
 
     private static readonly PropertyInfo? Rescheduled = typeof(MessageContext).GetProperty("HasRescheduledEnvelope", Private);
 
+    private static readonly PropertyInfo? RequestedMode = typeof(Endpoint).GetProperty("ListenerRequestedMode", Private);
+
     public static void RequireVersion()
     {
         if (typeof(WolverineOptions).Assembly.GetName().Version is { Major: >= 7 } version)
             throw new NotSupportedException(
                 $"IdemInbox does not support Wolverine {version.Major}, which moves every message with several handlers to " +
                 "local queues, where they get every copy. Use Wolverine 6.");
-        if (Rescheduled == null)
+        if (Rescheduled == null || RequestedMode == null)
             throw Unsupported();
     }
 
     // The envelope's ScheduledTime does not tell, because Wolverine clears it when it schedules in memory.
     public static bool HasRescheduled(MessageContext messages) => (bool)Rescheduled!.GetValue(messages)!;
+
+    // Mode does not tell, because an application may also choose the default.
+    public static bool HasChosenMode(Endpoint listener) => RequestedMode!.GetValue(listener) != null;
 
     // The field in which UseInterop() and the like leave their changes to an endpoint's mapper.
     public static FieldInfo CustomizationOf(Endpoint endpoint) =>

@@ -37,6 +37,11 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
 
     public record Notice;
 
+    public record Sequel(string Consumer);
+
+    // Its local queue is buffered by choice.
+    public record Aside(string Consumer);
+
     [Table("reservation"), PrimaryKey(nameof(Consumer), nameof(OrderId))]
     public class Row
     {
@@ -82,6 +87,8 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
                 row.Events.Add(new Confirmation(order.Consumer));
             if (order.Plan is "never durable" or "relayed")
                 await bus.PublishAsync<object>(order.Plan == "relayed" ? new Announcement() : new Notice());
+            if (order.Plan is "sequel" or "aside")
+                await bus.PublishAsync<object>(order.Plan == "aside" ? new Aside(order.Consumer) : new Sequel(order.Consumer));
             if (order.Plan.Contains("nested"))
                 await bus.InvokeAsync(new Relay(order.Consumer, "invoke, return"));
             Task Invoke() => bus.InvokeAsync(new Reservation(order.Consumer, order.Plan));
@@ -99,6 +106,10 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
         }
 
         public static Notice Handle(Announcement _) => new();
+
+        public static void Handle(Sequel sequel, Shop shop) => shop.Add(new Row { Consumer = sequel.Consumer + " later", OrderId = 3 });
+
+        public static void Handle(Aside aside, Shop shop) => Handle(new Sequel(aside.Consumer), shop);
 
         public static void Handle(Entry entry, Ledger ledger, Failures failures)
         {
@@ -128,11 +139,12 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
         }
     }
 
-    async Task<IHost> StartAsync(TestQueue input, TestQueue output, string setup, Type? incoming = null, CommitHooks? hooks = null)
+    async Task<IHost> StartAsync(
+        TestQueue input, TestQueue output, string setup, Type? incoming = null, CommitHooks? hooks = null, string settings = "")
     {
         void Connect(DbContextOptionsBuilder shop)
         {
-            shop.UseNpgsql(Server.Name);
+            shop.UseNpgsql($"{Server.Name};{settings}");
             hooks?.AddTo(shop);
         }
 
@@ -159,6 +171,7 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
             options.OnException(error => error is FormatException or InvalidOperationException || hooks != null)
                 .RetryWithCooldown(TimeSpan.Zero, TimeSpan.Zero);
             options.UseIdemInbox<Shop>();
+            options.LocalQueueFor<Aside>().BufferedInMemory();
             options.Services.AddDbContext<Ledger>(ledger => ledger.UseNpgsql(Server.Name), optionsLifetime: ServiceLifetime.Singleton);
             if (setup != "no store")
                 options.PersistMessagesWithPostgresql(setup == "store elsewhere" ? Database.Name : Server.Name, "wolverine");
@@ -358,7 +371,13 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
         using var host = await StartAsync(input, output, setup);
         Assert.Equal("1", await PlayAsync(input, "sends nothing"));
         Assert.Equal("", await PlayAsync(input, "invoke", copies: 1));
-        await Wait.UntilAsync(async () => (await input.CountAsync()).Item3 == 1);
+        await input.TakeDeadAsync();
+        // A local queue is durable if there is a store, and then its messages must be stored too.
+        Assert.Equal(setup == "store elsewhere" ? "" : "1", await PlayAsync(input, "sequel", copies: 1));
+        if (setup == "store elsewhere")
+            await input.TakeDeadAsync();
+        Assert.Equal("1", await PlayAsync(input, "aside"));
+        await Wait.UntilAsync(async () => await Server.OrdersAsync(Name + "aside later") == "3");
         await host.StopAsync();
         Assert.Equal(0u, (await output.CountAsync()).Item1);
     }
@@ -424,27 +443,51 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
         await host.StopAsync();
     }
 
-    [Theory]
-    [InlineData("event")]
-    [InlineData("invoke")]
-    public async Task Its_outbox_stores_a_message_with_the_work(string plan)
+    [Fact]
+    public async Task Its_middlewares_commit_fails_the_try_if_it_outlasts_the_wait_for_a_standby()
     {
         await using var input = await TestQueue.CreateAsync();
         await using var output = await TestQueue.CreateAsync();
-        using var host = await StartAsync(input, output, "outbox");
+        using var host = await StartAsync(input, output, "outbox", settings: "Command Timeout=1");
+        await Server.AskAsync($"SELECT {Edition.Quoted}.idem_register('{input.Name}')");
+        await using (await AbsentStandby.NameAsync(Server))
+            await Wait.UntilAsync(async () =>     // on a busy machine, a statement before the commit can time out too
+            {
+                await input.PublishAsync($"{Guid.NewGuid()}", $$"""{"Consumer": "{{Name}}", "Plan": "event"}""");
+                await input.TakeDeadAsync();
+                return await Orders() != "";
+            });
+        await host.StopAsync();
+        Assert.Equal(("1", 0u), (await Orders(), (await output.CountAsync()).Item1));
+        // Its event has committed too, and waits for Wolverine's recovery.
+        Assert.NotNull(await Server.AskAsync($"DELETE FROM wolverine.wolverine_outgoing_envelopes WHERE destination LIKE '%{output.Name}' RETURNING id"));
+    }
+
+    [Theory]
+    [InlineData("outbox", "event", true)]
+    [InlineData("outbox", "invoke", true)]
+    [InlineData("outbox", "sequel", true)]
+    [InlineData("plain", "sequel", true)]
+    [InlineData("plain", "aside", false)]
+    public async Task A_message_is_stored_with_the_work_unless_its_queue_is_buffered_by_choice(string setup, string plan, bool isStored)
+    {
+        await using var input = await TestQueue.CreateAsync();
+        await using var output = await TestQueue.CreateAsync();
+        using var host = await StartAsync(input, output, setup);
         await Server.AskAsync("""
             CREATE TABLE IF NOT EXISTS stored (started timestamptz, relation name);
             TRUNCATE stored;
             CREATE OR REPLACE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS
                 'BEGIN INSERT INTO stored VALUES (now(), TG_TABLE_NAME); RETURN NULL; END';
             CREATE TRIGGER noted AFTER INSERT ON wolverine.wolverine_outgoing_envelopes FOR EACH ROW EXECUTE FUNCTION note();
+            CREATE TRIGGER noted AFTER INSERT ON wolverine.wolverine_incoming_envelopes FOR EACH ROW EXECUTE FUNCTION note();
             CREATE TRIGGER noted AFTER INSERT ON reservation FOR EACH ROW EXECUTE FUNCTION note();
             """);
         try
         {
             await PlayAsync(input, plan);
-            await Wait.UntilAsync(async () => (await output.CountAsync()).Item1 == 1);
-            Assert.Equal(1L, await Server.AskAsync("""
+            await Wait.UntilAsync(async () => (await output.CountAsync()).Item1 == 1 || await Server.OrdersAsync($"{Name}{plan} later") == "3");
+            Assert.Equal(isStored ? 1L : 0L, await Server.AskAsync("""
                 SELECT count(*) FROM stored WHERE relation <> 'reservation'
                 AND started IN (SELECT started FROM stored WHERE relation = 'reservation')
                 """));
