@@ -56,6 +56,7 @@ internal sealed class ContextDriver<TContext>(
 
     public async Task CommitAsync(ConsumerTransaction work, CancellationToken cancellation)
     {
+        ContextEvents.Hide();
         await using var scope = services.CreateAsyncScope();
         var context = scope.ServiceProvider.GetRequiredService<TContext>();
         try

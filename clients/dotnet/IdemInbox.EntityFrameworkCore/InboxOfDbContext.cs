@@ -64,6 +64,7 @@ public static class InboxOfDbContext
     internal static async Task<Outcome> ProcessOnceAsync(
         DbContext context, IClaim claim, Func<ContextTransaction, Task> work, CancellationToken cancellation)
     {
+        ContextEvents.Hide();
         using var trace = InboxTrace.Start(claim);
         await using var transaction = await ContextTransaction.BeginAsync(context, cancellation);
         var outcome = await transaction.ClaimAsync(claim, cancellation);

@@ -17,7 +17,8 @@ internal sealed class OtherContexts(DbContext own, IServiceProvider scope)
     private readonly bool isAllowed = InboxOfDbContext.OptionsOf(own)?.AllowUnsavedChanges == true;
     private volatile Exception? refusal;
 
-    private string Remedy => $"Register {own.GetType().Name} as scoped, and any interface with " +
+    private string Remedy => $"Use the scope's {own.GetType().Name}, not one from a factory. " +
+        $"Register {own.GetType().Name} as scoped, and any interface with " +
         $"AddScoped<TInterface>(scope => scope.GetRequiredService<{own.GetType().Name}>()).";
 
     // A listener for ContextEvents. It refuses a write before that can commit by itself.

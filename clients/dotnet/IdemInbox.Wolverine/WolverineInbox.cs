@@ -22,6 +22,7 @@ public static class WolverineInbox
         where TContext : DbContext
     {
         WolverineInternals.RequireVersion();
+        ContextEvents.Subscribe();
         var unclaimed = new UnclaimedHandlers([.. unclaimedHandlers ?? []]);
         options.Policies.Add(unclaimed);
         options.RouteWith(unclaimed);

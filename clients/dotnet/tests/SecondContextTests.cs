@@ -5,6 +5,7 @@ using Microsoft.EntityFrameworkCore;
 using Microsoft.EntityFrameworkCore.Storage;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Logging;
+using Microsoft.Extensions.Logging.Abstractions;
 
 namespace Packages;
 
@@ -30,6 +31,9 @@ public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
 
     [Theory]
     [MemberData(nameof(Registrations))]
+    [InlineData("its own factory")]
+    [InlineData("another scope")]
+    [InlineData("singleton")]
     public async Task A_write_that_a_retry_would_repeat_fails_every_try(string registration)
     {
         await RunTwiceAsync(registration, "adds, saves");
@@ -64,8 +68,10 @@ public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
     [InlineData("pooled", "inserts in a block, changes", "1 2", "", 2)]
     [InlineData("pooled", "inserts directly, adds", "1 2", "parked parked", 1)]
     [InlineData("pooled", "joins, adds, saves", "1 2", "", 0)]
-    [InlineData("its own factory", "adds, saves", "1 2", "", 1)]
-    [InlineData("another scope", "inserts directly", "1 2", "", 1)]
+    [InlineData("its own factory", "inserts directly", "", "retrying retrying", 0)]
+    [InlineData("its own factory", "locks, adds to own", "1 2", "", 0)]
+    [InlineData("its own factory", "joins, adds, saves", "1 2", "", 0)]
+    [InlineData("its own factory", "processes a message", "1 2", "", 0)]
     [InlineData("singleton", "adds", "", "", 0)]
     [InlineData("another scope", "adds", "", "", 0)]
     public async Task What_the_handler_does_with_it_decides(
@@ -77,12 +83,48 @@ public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
     }
 
     [Theory]
-    [InlineData("adds, adds to own")]
-    [InlineData("adds, saves")]
-    public async Task An_option_allows_unsaved_changes_and_separate_writes(string steps)
+    [InlineData("interface", "adds, adds to own")]
+    [InlineData("interface", "adds, saves")]
+    [InlineData("its own factory", "adds, saves")]
+    public async Task An_option_allows_unsaved_changes_and_separate_writes(string registration, string steps)
     {
-        await RunTwiceAsync("interface", steps, allowUnsaved: true);
+        await RunTwiceAsync(registration, steps, allowUnsaved: true);
         Assert.Equal(("1 2", "", 0), (await Orders(), await States(), Logged.Count));
+    }
+
+    [Fact]
+    public async Task A_handler_may_pass_its_message_to_another_runner()
+    {
+        Register("forwarded");
+        services.AddIdemInboxRunner<Shop>(Name + " inner", async (own, work, _) => own.Add(Row(work)));
+        await using var provider = services.AddIdemInboxRunner<Shop>(Name, (_, work, token) => work.Services
+            .GetRequiredKeyedService<InboxRunner>(Name + " inner").HandleAsync(work.Message, token)).Services.BuildServiceProvider();
+        await provider.GetRequiredKeyedService<InboxRunner>(Name).HandleAsync(Order(1));
+        Assert.Equal(("1", "", 0), (await Orders(), await States(), Logged.Count));
+    }
+
+    // A context that finds nobody listening to its commands does not ask again for a while.
+    [Fact]
+    public async Task A_pooled_context_is_refused_although_it_was_just_used_outside_a_handler()
+    {
+        await using var provider = services.AddLogging().AddIdemInbox(options => options.Schema = Edition.Schema)
+            .AddPooledDbContextFactory<Reports>(options => options.UseNpgsql(Server.Name).UseLoggerFactory(NullLoggerFactory.Instance)
+                .ConfigureLoggingCacheTime(Patience))
+            .AddScoped(scope => scope.GetRequiredService<IDbContextFactory<Reports>>().CreateDbContext())
+            .AddIdemInboxRunner<Reports>(Name, async (_, work, _) =>
+            {
+                await using var second = work.Services.GetRequiredService<IDbContextFactory<Reports>>().CreateDbContext();
+                second.Database.ExecuteSqlRaw(Edition.Insert(Name, 1));
+            }).Services.BuildServiceProvider();
+        var runner = provider.GetRequiredKeyedService<InboxRunner>(Name);
+        var factory = provider.GetRequiredService<IDbContextFactory<Reports>>();
+        var pooled = Enumerable.Range(0, 10).Select(_ => factory.CreateDbContext()).ToList();
+        foreach (var context in pooled)
+            await using (context)
+                await context.Database.ExecuteSqlRawAsync("SELECT");
+        await runner.HandleAsync(Order(1));
+        Assert.Equal(("", "retrying"), (await Orders(), await States()));
+        Assert.Contains("not one from a factory", (string?)await Errors());
     }
 
     [Theory]
@@ -185,6 +227,7 @@ public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
                 "catches a failed insert" => Record.Exception(() => second.Database.ExecuteSqlRaw(insert)),
                 "inserts elsewhere" => InsertElsewhere(),
                 "locks" => second.Database.SqlQuery<int>($"SELECT copies FROM reservation FOR UPDATE SKIP LOCKED").ToList(),
+                "processes a message" => second.ProcessAsync(new(row.OrderId, Name + " inner"), async () => second.Add(row)).Result,
                 "joins" => Join(),
                 "adds to own" => own.Add(Row(work)),
                 "hands over" => (object?)own.Add(row),
@@ -193,7 +236,7 @@ public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
 
         int InsertElsewhere()
         {
-            using var other = Create();
+            using var other = new Reports(new DbContextOptionsBuilder<Reports>().UseNpgsql(Server.Name).Options);
             return other.Database.ExecuteSqlRaw(insert);
         }
 

@@ -22,15 +22,28 @@ internal sealed class ContextEvents : IObserver<DiagnosticListener>, IObserver<K
 
     private static readonly AsyncLocal<Listener?> Current = new();
 
-    static ContextEvents() => DiagnosticListener.AllListeners.Subscribe(new ContextEvents());
+    private static readonly Lazy<IDisposable> Subscription = new(() => DiagnosticListener.AllListeners.Subscribe(new ContextEvents()));
+
+    // Call it at the start. A context that has found nobody listening to a command raises no such event for the next
+    // second, in which a pool may lend it to a handler. So commands are also subscribed to outside handlers.
+    public static void Subscribe() => _ = Subscription.Value;
 
     // It hears the rest of the calling async method, and what that starts.
-    public static Listener Listen() => Current.Value = new();
+    public static Listener Listen()
+    {
+        Subscribe();
+        return Current.Value = new();
+    }
+
+    // For a method whose writes have a claim of their own, so that a handler that calls it does not repeat them.
+    // Hides the rest of the calling async method from that handler's listener.
+    public static void Hide() => Current.Value = null;
 
     // The handler's tasks may call notify concurrently. Those that outlive it are no longer observed.
     public static async Task ObserveAsync(Func<Task> handler, Action<UntypedContext, ContextEvent> notify)
     {
-        var listener = Current.Value = new() { Notify = notify };
+        var listener = Listen();
+        listener.Notify = notify;
         try
         {
             await handler();
@@ -44,11 +57,13 @@ internal sealed class ContextEvents : IObserver<DiagnosticListener>, IObserver<K
     public void OnNext(DiagnosticListener value)
     {
         if (value.Name == UntypedContext.EfCore)
-            value.Subscribe(this, name => name is Tracking or Saving or Saved or Executing or Executed && Current.Value?.Notify != null);
+            value.Subscribe(this, name => name is Executing or Executed || (name is Tracking or Saving or Saved && Current.Value?.Notify != null));
     }
 
     public void OnNext(KeyValuePair<string, object?> value)
     {
+        if (Current.Value?.Notify is not { } notify)
+            return;
         ContextEvent? happened = value.Key switch
         {
             Tracking => ContextEvent.Tracking,
@@ -59,7 +74,7 @@ internal sealed class ContextEvents : IObserver<DiagnosticListener>, IObserver<K
             _ => null,
         };
         if (happened != null)
-            Current.Value?.Notify?.Invoke(UntypedContext.OfEvent(value.Value!), happened.Value);
+            notify(UntypedContext.OfEvent(value.Value!), happened.Value);
     }
 
     public void OnCompleted()

@@ -27,7 +27,7 @@ internal sealed class ScopedContexts(IServiceCollection? services)
     }
 
     // Any other context, such as a singleton or a background task's, may be in use or be saved later.
-    public bool EndsWith(IServiceProvider scope, UntypedContext context) => context.HasOptionsFrom(scope) || (services == null
+    private bool EndsWith(IServiceProvider scope, UntypedContext context) => context.HasOptionsFrom(scope) || (services == null
         ? Resolve(scope, context.Type, key: null).Contains(context.Instance)
         : registrations.GetOrAdd(context.Type, RegistrationsOf).Any(service => service.Lifetime == ServiceLifetime.Transient
             || Resolve(scope, service.ServiceType, service.ServiceKey).Contains(context.Instance)));

@@ -6,11 +6,13 @@ namespace IdemInbox;
 
 // Only the DbContext that a registration names is saved with the claim. This fails a try that leaves
 // changes in another one of its scope, which would otherwise be recorded as processed without its work.
-// It also refuses a write through a second instance that the scope provides, which would commit by itself.
+// It also refuses a write through any second instance of that context, which would commit by itself.
 internal sealed partial class UnsavedContextGuard(IServiceCollection services, string consumer, ILogger log)
 {
     private readonly ScopedContexts scoped = new(services);
     private readonly ConcurrentDictionary<string, bool> warnings = [];
+
+    static UnsavedContextGuard() => ContextEvents.Subscribe();
 
     // For a runner that is registered without a context.
     public InboxHandler Around(InboxHandler handler) => (work, cancellation) =>
@@ -42,7 +44,7 @@ internal sealed partial class UnsavedContextGuard(IServiceCollection services, s
             hasCommitted = false;
             try
             {
-                await ContextEvents.ObserveAsync(handler, (context, happened) => Note(context, happened, work.Services));
+                await ContextEvents.ObserveAsync(handler, Note);
             }
             catch (Exception error) when (refusal != null && !error.ForbidsRetry())
             {
@@ -57,7 +59,7 @@ internal sealed partial class UnsavedContextGuard(IServiceCollection services, s
                     Check(context, work);
         }
 
-        private void Note(UntypedContext context, ContextEvent happened, IServiceProvider scope)
+        private void Note(UntypedContext context, ContextEvent happened)
         {
             if (context == own)
             {
@@ -73,9 +75,7 @@ internal sealed partial class UnsavedContextGuard(IServiceCollection services, s
                 case ContextEvent.Saving:
                     seen[context] = true;
                     break;
-                // An instance from a factory or another scope is separate on purpose.
-                case ContextEvent.WillWrite
-                    when IsSecondInstance(context) && !hasJoined!(context.Instance) && guard.scoped.EndsWith(scope, context):
+                case ContextEvent.WillWrite when IsSecondInstance(context) && !hasJoined!(context.Instance):
                     throw new InvalidOperationException(
                         refusal = $"The handler writes through {NameOf(context)}, which a retry would repeat. {Remedy(context)}");
                 case ContextEvent.WroteRows or ContextEvent.WroteDirectly:
@@ -123,8 +123,8 @@ internal sealed partial class UnsavedContextGuard(IServiceCollection services, s
         {
             null => "To save them with the claim, register it with " +
                 $"AddIdemInboxRunner<{context.Type.Name}, THandler>() from IdemInbox.EntityFrameworkCore.",
-            var name when IsSecondInstance(context) => $"Register {name} as scoped, and any interface with " +
-                $"AddScoped<TInterface>(scope => scope.GetRequiredService<{name}>()).",
+            var name when IsSecondInstance(context) => $"Use the scope's {name}, not one from a factory. " +
+                $"Register {name} as scoped, and any interface with AddScoped<TInterface>(scope => scope.GetRequiredService<{name}>()).",
             var name => $"Only {name} is saved with the claim. For another context, first pass the connection and transaction of {name} " +
                 "to its Database.SetDbConnection() and UseTransaction(), and then call its SaveChangesAsync().",
         } + " If this is intended, set AllowUnsavedChanges.";
