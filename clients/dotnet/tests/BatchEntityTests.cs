@@ -156,11 +156,7 @@ public class BatchEntityTests(ExtensionEdition edition) : VerdictsBase(edition),
     [Fact]
     public Task A_query_sees_what_another_transaction_has_committed() => HandleTogetherAsync(
         context => Assert.Equal(0, context.Load().Count),
-        _ =>
-        {
-            using var other = new Crates(Server);
-            other.Run("UPDATE crate SET count = 7");
-        },
+        _ => Server.AskAsync("UPDATE crate SET count = 7").Wait(),
         context => Assert.Equal(7, context.Load().Count));
 
     [Fact]

@@ -11,10 +11,13 @@ public class OptimisticErrorTests(ExtensionEdition edition) : VerdictsBase(editi
 
     int runs;
 
+    // Another program's context. A handler may not write through a second instance of its own.
+    sealed class Rival(Edition edition) : Crates(edition);
+
     void Play(Crates context, string plan)
     {
         runs++;
-        using var rival = new Crates(Server);
+        using var rival = new Rival(Server);
         switch (plan)
         {
             case "removes a missing row":

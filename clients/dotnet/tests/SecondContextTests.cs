@@ -226,7 +226,7 @@ public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
                 "inserts in a block" => second.Database.ExecuteSqlRaw(string.Concat("DO $$BEGIN ", insert, "; END$$")),
                 "catches a failed insert" => Record.Exception(() => second.Database.ExecuteSqlRaw(insert)),
                 "inserts elsewhere" => InsertElsewhere(),
-                "locks" => second.Database.SqlQuery<int>($"SELECT copies FROM reservation FOR UPDATE SKIP LOCKED").ToList(),
+                "locks" => second.Database.SqlQuery<int>($"SELECT order_id FROM reservation FOR UPDATE SKIP LOCKED").ToList(),
                 "processes a message" => second.ProcessAsync(new(row.OrderId, Name + " inner"), async () => second.Add(row)).Result,
                 "joins" => Join(),
                 "adds to own" => own.Add(Row(work)),
