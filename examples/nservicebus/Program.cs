@@ -2,7 +2,7 @@
 //
 //     dotnet run inbox|outbox|none DIRECTORY
 //
-// "outbox" and "none" are for comparison. "outbox" needs the table Sales_OutboxData; see test/examples/manual/migration.sql.
+// "outbox" and "none" are for comparison. "outbox" needs the table Sales_OutboxData; see test/examples/manual/other-inboxes.sql.
 using IdemInbox;
 using Npgsql;
 using NpgsqlTypes;

@@ -12,7 +12,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemExamples qw(example);
-use IdemMigration qw(start_server create_database as step owners_copy);
+use IdemMigration qw(start_server create_database as step repeats owners_copy);
 use IdemPortable;
 use IdemTest qw(bare_claims);
 use IPC::Run;
@@ -23,6 +23,7 @@ use Time::HiRes qw(usleep);
 my $node = start_server(preload => 1, conf => [ 'deadlock_timeout = 50ms', 'log_statement = none' ]);
 my $fixtures = IdemPortable::path('test/support/migration');
 my ($pilot, $compare) = map { example('docs/start/migration.md', $_) } qw(pilot compare);
+my $everyone = '0, 1, 2, 3, 4, 5';
 my ($pgbench, $complaints, $observer);
 
 sub await_true
@@ -62,7 +63,7 @@ sub deploy
 
 	$observer->query_safe("UPDATE process SET deployed = '$code' WHERE client IN ($clients)");
 	await_true('SELECT bool_and(running IS NOT DISTINCT FROM deployed) FROM process');
-	await_messages();
+	await_messages() if $code ne 'stopped';
 	return;
 }
 
@@ -118,45 +119,59 @@ sub run_pilot
 
 sub copy_back
 {
-	my %options = @_;
+	my ($old, %options) = @_;
 	# The portable edition's users have no superuser.
 	my ($role, $copy) = $options{portable} ? ('migrator', owners_copy()) : ('administrator', step('copying back'));
 
 	$copy =~ s/::uuid// if $options{ids};
 	is(as('app', q{SELECT * FROM inbox.idem_health() WHERE status = 'error'}), '', 'the check before the copy passes');
-	run_step($role, $_) foreach $copy, $copy =~ s/inventory\.reserve-stock/billing/r;
+	deploy('stopped', $everyone) if $old eq 'update';
+	foreach my $sql ($copy, $copy =~ s/inventory\.reserve-stock/billing/r)
+	{
+		$old eq 'update' ? as($role, $sql) : run_step($role, $sql);
+	}
+	deploy($old, $everyone) if $old eq 'update';
 	return;
 }
 
 # doubled_in NAME, OLD CODE, OPTION => VALUE, ...: takes all steps but the one that the option "skip"
-# names, and counts the surplus effects.  The other options are those of create_database.
+# names, and counts the surplus effects.  With the option "stopped", the consumers stop for the
+# switch.  The other options are those of create_database.
 sub doubled_in
 {
 	my ($name, $old, %options) = @_;
 	my $skip = $options{skip} // '';
-	my $trigger = step($old eq 'catch' ? 'step 2' : 'before-trigger');
+	my $trigger = step($old =~ /catch|update/ ? 'step 2' : 'before-trigger');
+	my $new = $options{cast} ? 'new_uuid' : 'new';
+	# The copy lacks the old spelling of ids that were cast.
+	my $keeps_trigger = $options{cast} && $skip ne 'kept_trigger';
 	my @uninstall = $options{portable}
 	  ? ('migrator', 'SET idem.schema = inbox;' . slurp_file(IdemPortable::path('portable/uninstall.sql')))
 	  : ('administrator', 'DROP EXTENSION idem_inbox');
 
 	create_database($name, %options);
 	start_consumers($name, $old);
-	run_pilot($name) unless $options{portable} || $skip;
+	run_pilot($name) unless $options{portable} || $options{stopped} || $skip;
 
-	run_step('migrator', $trigger) if $skip ne 'first_trigger';
+	my $is_live = !$options{stopped} && $skip ne 'first_trigger';
+	run_step('migrator', $trigger) if $is_live;
+	deploy('stopped', $everyone) if $options{stopped};
 	# Smaller batches, so that there are several.
-	run_step('app', step('step 3, in batches') =~ s/10000/20/r) if $skip ne 'import';
-	replace_consumers('new');
-	run_step('migrator', step('step 6')) if $skip ne 'first_trigger';
+	as('app', step('step 3, in batches') =~ s/10000/20/r) if $skip ne 'import';
+	await_messages() unless $options{stopped};
+	is(repeats($options{cast} || !$options{ids} ? 'uuid' : 'text') > 0 ? 'fails' : 'passes',
+		$skip =~ /import|first_trigger/ ? 'fails' : 'passes', "$name: the check foresees the outcome of the switch");
+	replace_consumers($new);
+	run_step('migrator', step('step 6')) if $is_live;
 
 	run_step('migrator', $trigger) if $skip ne 'second_trigger';
 	replace_consumers($old);
-	copy_back(%options) if $skip ne 'copy';
-	run_step('migrator', step('step 6')) if $skip ne 'second_trigger';
+	copy_back($old, %options) if $skip ne 'copy';
+	run_step('migrator', step('step 6')) if $skip ne 'second_trigger' && !$keeps_trigger;
 
 	# That client has run maintenance so far.
 	deploy($old, 6);
-	run_step(@uninstall);
+	run_step(@uninstall) unless $keeps_trigger;
 	stop_consumers();
 
 	my ($messages, $lost, $doubled) = split /\|/, as('app', qq{
@@ -173,6 +188,10 @@ sub doubled_in
 foreach my $trial (
 	[ 'plain', 'conflict' ],
 	[ 'text_ids', 'catch', ids => 'text' ],
+	[ 'unfinished', 'update' ],
+	[ 'cast_text', 'conflict', ids => 'text', cast => 1 ],
+	[ 'stopped', 'update', ids => 'text', stopped => 1 ],
+	[ 'portable_unfinished_cast', 'update', portable => 1, ids => 'text', cast => 1 ],
 	[ 'partitioned', 'probe', partitioned => 1 ],
 	[ 'portable', 'conflict', portable => 1 ],
 	[ 'portable_partitioned', 'probe', portable => 1, partitioned => 1 ])
@@ -185,6 +204,8 @@ foreach my $step (qw(first_trigger import second_trigger copy))
 {
 	cmp_ok(doubled_in("no_$step", 'catch', skip => $step), '>', 0, "no_$step: some messages have two effects");
 }
+cmp_ok(doubled_in('no_kept_trigger', 'catch', ids => 'text', cast => 1, skip => 'kept_trigger'), '>', 0,
+	'no_kept_trigger: some messages have two effects');
 
 $node->stop;
 done_testing();
