@@ -22,6 +22,8 @@ from psycopg import Connection
 
 SECRET = os.environ["WEBHOOK_SECRET"].encode()
 CRON = f"Bearer {os.environ['CRON_SECRET']}".encode()
+if not SECRET or not os.environ["CRON_SECRET"]:
+    raise RuntimeError("WEBHOOK_SECRET or CRON_SECRET is empty")
 
 
 def record_payment(tx: Connection[Any], message: Delivered) -> None:

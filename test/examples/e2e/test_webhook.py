@@ -2,6 +2,8 @@
 import base64
 import hmac
 import http.client
+import os
+import subprocess
 import time
 from contextlib import closing
 
@@ -11,7 +13,7 @@ from daemons import await_port
 from databases import administer
 from runner_checks import check_stop
 from settings import EXAMPLES, port
-from waiting import eventually, wait_until
+from waiting import TIMEOUT, eventually, wait_until
 from work import Work, order_body
 
 SECRET = b"the test's secret"
@@ -73,6 +75,12 @@ def test_an_event_needs_one_current_signature(work):
 
     assert post(1, secrets=[b"another", SECRET]) == 202
     work.await_order(1)
+
+
+def test_it_does_not_start_with_an_empty_secret():
+    done = subprocess.run([EXAMPLES / "python/webhook.py"], capture_output=True, text=True,
+                          env=os.environ | {"WEBHOOK_SECRET": "whsec_"}, timeout=TIMEOUT)
+    assert (done.returncode, done.stderr) == (1, "WEBHOOK_SECRET is empty\n")
 
 
 def test_bad_events_are_accepted_and_kept_for_an_operator(work):

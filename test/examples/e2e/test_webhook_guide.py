@@ -3,6 +3,7 @@ import hmac
 import json
 import os
 import signal
+import subprocess
 import time
 
 import pytest
@@ -13,7 +14,7 @@ from managed import hand_over, request
 from manual import example
 from programs import PYTHON, cases, dotnet
 from settings import TOP, port
-from waiting import wait_until
+from waiting import TIMEOUT, wait_until
 
 PAGE = "docs/packages/webhooks.md"
 SECRET = "whsec_test"
@@ -60,14 +61,28 @@ def database(create_database):
     return database
 
 
-@pytest.fixture(params=cases(COMMANDS))
-def host(request, database, daemons, directory):
+@pytest.fixture
+def environment(database, directory):
     (directory / "receiver.py").write_text((TOP / "examples/python/stripe_webhook.py").read_text())
     role = database.info.dbname
-    environment = dict(
+    return dict(
         os.environ, WEBHOOK_SECRET=SECRET, CRON_SECRET="cron", PGUSER=role, HOST="127.0.0.1",
         PORT=str(port("HTTP")), ConnectionStrings__Shop=f"{os.environ['NPGSQL']};Username={role}")
+
+
+@pytest.fixture(params=cases(COMMANDS))
+def host(request, environment, daemons):
     return Host(daemons.start("receiver", COMMANDS[request.param], port("HTTP"), env=environment))
+
+
+@pytest.mark.parametrize("language", cases(COMMANDS))
+@pytest.mark.parametrize("secret", ["WEBHOOK_SECRET", "CRON_SECRET"])
+def test_a_receiver_does_not_start_with_an_empty_secret(language, secret, environment, directory):
+    """Anybody can sign with one."""
+    done = subprocess.run(COMMANDS[language], cwd=directory, env=environment | {secret: ""},
+                          capture_output=True, text=True, timeout=TIMEOUT)
+    assert done.returncode != 0
+    assert secret in done.stderr
 
 
 def test_each_signed_event_takes_effect_once(host, database):
