@@ -24,7 +24,7 @@ top=$(cd "$(dirname "$0")/.." && pwd)
 rows=${ROWS:-1000000}
 rounds=${ROUNDS:-24}
 
-# The name in SYSTEMS, the title, the page, and the name of its example.  A snippet has no function of its own.
+# The name in SYSTEMS, the title, the page, and the names of its examples.  A snippet has no function of its own.
 libraries="\
 npgsql|Npgsql|csharp|once
 psycopg|psycopg|python|psycopg
@@ -33,7 +33,8 @@ asyncio|psycopg, asyncio|python|async
 efcore|EF Core|csharp|context
 django|Django|python|django
 rails|Rails|ruby|rails-model
-sqlalchemy|SQLAlchemy|python|sqlalchemy|snippet
+sqlalchemy|SQLAlchemy|python|sqlalchemy
+sqlalchemy-asyncio|SQLAlchemy, asyncio|python|sqlalchemy sqlalchemy-async
 prisma|Prisma|node|prisma|snippet
 drizzle|Drizzle|node|drizzle|snippet
 kysely|Kysely|node|kysely|snippet
@@ -85,16 +86,15 @@ create_tuned()
 # prepare NAME PAGE EXAMPLE [snippet]: saves the example as the module "printed", and sets program.
 prepare()
 {
-    local code
+    local block code
 
-    code=$(example "sql/$2" "$3")
+    code=$(for block in $3; do example "sql/$2" "$block"; done)
     case $2 in
         csharp)
             program=(dotnet "$IDEM_SANDBOX/dotnet/pages/Consumer.dll")
             [ -e "${program[1]}" ] || die "$1 needs the .NET SDK 10"
             ;;
         python)
-            [ -z "${4:-}" ] || code="def once(Session, message_id, consumer, work):"$'\n    '${code//$'\n'/$'\n    '}
             echo "$code" >"$work/printed.py"
             program=("$PYTHON_LATEST" -B "$here/pages/consumer.py")
             ;;

@@ -1,7 +1,7 @@
 """consumer.py LIBRARY URL...: the Python side of measure.py. The module printed is the page's."""
 import asyncio
 import sys
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -25,6 +25,17 @@ def choose(url: str, with_inbox: Callable[[str], object],
 
     handle = with_table if url.endswith("/tuned") else with_inbox
     return deliver
+
+
+def choose_async(url: str, loop: asyncio.AbstractEventLoop,
+                 with_inbox: Callable[[str], Awaitable[None]],
+                 with_table: Callable[[str], Awaitable[None]]) -> Deliver:
+    async def deliver(ids: list[str]) -> None:
+        for message in ids:
+            await handle(message)
+
+    handle = with_table if url.endswith("/tuned") else with_inbox
+    return lambda ids: loop.run_until_complete(deliver(ids))
 
 
 def on_psycopg(url: str) -> Deliver:
@@ -54,12 +65,7 @@ def on_asyncio(url: str) -> Deliver:
             if (await db.execute(CLAIM, [message])).rowcount:
                 await db.execute(WORK, [message])
 
-    async def deliver(ids: list[str]) -> None:
-        for message in ids:
-            await handle(message)
-
-    handle = with_table if url.endswith("/tuned") else with_inbox
-    return lambda ids: loop.run_until_complete(deliver(ids))
+    return choose_async(url, loop, with_inbox, with_table)
 
 
 def on_django(url: str) -> Deliver:
@@ -109,8 +115,28 @@ def on_sqlalchemy(url: str) -> Deliver:
     return choose(url, with_inbox, with_table)
 
 
+def on_async_sqlalchemy(url: str) -> Deliver:
+    from sqlalchemy import text
+    from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
+
+    sessions = async_sessionmaker(
+        create_async_engine(url.replace("postgresql:", "postgresql+psycopg:")))
+    claim, work = CLAIM % ":id", WORK % ":id"
+
+    async def with_inbox(message: str) -> None:
+        await printed.once_async(sessions, message, CONSUMER,
+                                 lambda session: session.execute(text(work), {"id": message}))
+
+    async def with_table(message: str) -> None:
+        async with sessions.begin() as session:
+            if (await session.execute(text(claim), {"id": message})).rowcount:
+                await session.execute(text(work), {"id": message})
+
+    return choose_async(url, asyncio.new_event_loop(), with_inbox, with_table)
+
+
 connect = {"psycopg": on_psycopg, "asyncio": on_asyncio, "django": on_django,
-           "sqlalchemy": on_sqlalchemy}[library]
+           "sqlalchemy": on_sqlalchemy, "sqlalchemy-asyncio": on_async_sqlalchemy}[library]
 targets = [connect(url) for url in urls]
 for line in sys.stdin:
     target, *ids = line.split()

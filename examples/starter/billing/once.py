@@ -7,7 +7,7 @@ class LostClaim(RuntimeError):
     """The work has ended its transaction. Do not repeat the message."""
 
 
-def once(message_id: str, consumer: str, work: Callable[[], object],
+def once(message_id: str | int, consumer: str, work: Callable[[], object],
          using: str = "default") -> bool:
     if isinstance(message_id, float):
         raise TypeError("a float is no message id, because it may have been rounded")
@@ -16,7 +16,7 @@ def once(message_id: str, consumer: str, work: Callable[[], object],
         raise RuntimeError("autocommit is off, so atomic() would not commit")
     try:
         with transaction.atomic(using), db.cursor() as cursor:
-            cursor.execute("SELECT inbox.idem_claim(%s::text, %s)::text", message)
+            cursor.execute("SELECT inbox.idem_claim(CAST(%s AS text), %s)::text", message)
             (outcome,) = cursor.fetchone()
             if outcome == "duplicate":
                 return False
@@ -28,7 +28,7 @@ def once(message_id: str, consumer: str, work: Callable[[], object],
             finally:
                 lost = not db.in_atomic_block  # the work has reconnected
             try:
-                cursor.execute("SELECT inbox.idem_complete(%s::text, %s)", message)
+                cursor.execute("SELECT inbox.idem_complete(CAST(%s AS text), %s)", message)
             except DatabaseError as error:
                 cause = error.__cause__  # from psycopg 3 or 2
                 lost |= getattr(cause, "sqlstate", getattr(cause, "pgcode", None)) == "P0002"

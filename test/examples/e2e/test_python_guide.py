@@ -1,20 +1,32 @@
-"""The functions for psycopg in docs/sql/python.md. test_recipes.py has their bad days."""
+"""The code for psycopg and Django in docs/sql/python.md. test_recipes.py has its bad days."""
 import asyncio
 import itertools
+import subprocess
 import types
+import uuid
 from contextlib import closing, suppress
 
 import pytest
-from guides import invoices, migrate, on_both_editions
+from guides import form_sql, invoices, migrate, on_both_editions
+from maintenance_job import check_maintenance_job
 from manual import example
 from network import Network
+from programs import PYTHON
 from psycopg import AsyncConnection, Connection, Error, IsolationLevel
 from waiting import TIMEOUT
 
+PAGE = "docs/sql/python.md"
+DJANGO_SETTINGS = """
+import os
+from django.conf import settings
+settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.postgresql",
+                                          "NAME": os.environ["PGDATABASE"]}})
+"""
+
 page = types.ModuleType("page")
-exec(example("docs/sql/python.md", "async"), vars(page))
+exec(example(PAGE, "async"), vars(page))
 blocking = types.ModuleType("blocking")
-exec(example("docs/sql/python.md", "psycopg"), vars(blocking))
+exec(example(PAGE, "psycopg"), vars(blocking))
 
 
 @pytest.fixture
@@ -172,34 +184,78 @@ def test_a_step_that_keeps_writing_commits_nothing_after_a_failure(database, con
 
 
 @on_both_editions
-def test_a_commit_inside_a_pipeline_is_no_failure(database, connect):
-    async def deliver_twice():
-        async with await connect(autocommit=True) as db:
-            for has_run in True, False:
-                async with db.pipeline():
-                    assert await deliver(db, "a") is has_run
+def test_a_call_inside_a_pipeline_is_refused_but_the_work_can_use_one(database, connect):
+    async def work(tx):
+        async with tx.pipeline():
+            await tx.execute("INSERT INTO invoice VALUES ('a')")
 
-    run(deliver_twice())
+    async def try_both():
+        async with await connect(autocommit=True) as db:
+            async with db.pipeline():
+                with pytest.raises(RuntimeError, match="outside a transaction or pipeline"):
+                    await deliver(db, "a")
+            assert await page.once_async(db, "a", "billing", work)
+
+    run(try_both())
     assert invoices(database) == ["a"]
 
 
 @on_both_editions
 @pytest.mark.parametrize("autocommit", [False, True])
-def test_a_commit_that_the_server_answers_with_rollback_is_a_failure(database, connect, autocommit):
-    async def fail_and_deliver():
+def test_no_other_task_can_fail_between_the_completion_and_commit(database, connect, autocommit):
+    async def deliver_with_a_stray_step():
         steps = []
 
         async def work(tx):
             await tx.execute("INSERT INTO invoice VALUES ('a')")
-            # It first runs during idem_complete(), and so gets the connection before COMMIT does.
+            # It first runs during idem_complete(), and so is the next to get the connection.
             steps.append(asyncio.create_task(tx.execute("SELECT 1 / 0")))
 
         async with await connect(autocommit=autocommit) as db:
-            with pytest.raises(RuntimeError, match="rolled back"):
-                await page.once_async(db, "a", "billing", work)
+            assert await page.once_async(db, "a", "billing", work)
             with pytest.raises(Error, match="division by zero"):
                 await steps[0]
-            await deliver(db, "a")
+            assert not await deliver(db, "a")
 
-    run(fail_and_deliver())
+    run(deliver_with_a_stray_step())
     assert invoices(database) == ["a"]
+
+
+@on_both_editions
+def test_a_negative_integer_is_the_same_id_as_its_text(database, connect):
+    async def deliver_both():
+        async with await connect() as db:
+            return [await deliver(db, message) for message in (-1, "-1")]
+
+    assert run(deliver_both()) == [True, False]
+    with Connection.connect(user=database.info.dbname) as db:
+        assert blocking.once(db, -2, "billing", lambda _: None)
+        assert not blocking.once(db, "-2", "billing", lambda _: None)
+    run_with_django(example(PAGE, "django") + """
+assert [once(message, "billing", list) for message in (-3, "-3")] == [True, False]""")
+
+
+@on_both_editions
+def test_psycopg_can_pass_a_uuid_and_a_list_without_a_cast(database):
+    message = uuid.uuid4()
+    with database.transaction():
+        assert database.value("SELECT inbox.idem_claim(%s, %s)", message, "billing") == "claimed"
+        assert database.value("SELECT inbox.idem_complete(%s, %s)", message, "billing")
+    with database.transaction():
+        assert database.rows("SELECT * FROM inbox.idem_claim_many(%s, %s)", [str(message), "z"],
+                             "billing") == [(str(message), "duplicate"), ("z", "claimed")]
+        assert database.value("SELECT inbox.idem_complete(%s, %s)", "z", "billing")
+
+
+def run_with_django(code):
+    subprocess.run([PYTHON, "-c", DJANGO_SETTINGS + code], check=True, timeout=TIMEOUT)
+
+
+@pytest.mark.parametrize("library", ["psycopg", "django"])
+def test_each_call_of_the_job_has_a_transaction_of_its_own(create_database, server, library):
+    with closing(create_database(edition=None)) as database:
+        database.execute(form_sql("starter"))
+        check_maintenance_job(database, server, "inventory", {
+            "psycopg": lambda: exec(example(PAGE, "maintenance"), {}),
+            "django": lambda: run_with_django(
+                example(PAGE, "django-maintenance") + "Command().handle()")}[library])
