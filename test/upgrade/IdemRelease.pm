@@ -12,8 +12,8 @@ use IPC::Run;
 use PostgreSQL::Test::Utils;
 use version;
 
-our @EXPORT_OK = qw(as check_each_path copy_of dump_of is_served release_before release_node restore
-  switch_to_this_build without_old_parts);
+our @EXPORT_OK = qw(as check_each_path copy_of dump_of first_position is_served release_before release_node
+  restore switch_to_this_build without_old_parts);
 
 # release_node SETTING...: a running server that finds the files of the release in $RELEASE_DIR.
 sub release_node
@@ -46,6 +46,12 @@ sub release_before
 	my ($version) = @_;
 
 	return version->parse("v$ENV{RELEASE_VERSION}") < version->parse("v$version");
+}
+
+# The further argument that the release needs for a stream that does not begin at 0.
+sub first_position
+{
+	return release_before('3.0') ? '' : ', after => -1';
 }
 
 # as NODE, ROLE, DATABASE, SQL: the rows and any error, on one line.

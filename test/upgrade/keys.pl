@@ -6,7 +6,7 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../support", $FindBin::RealBin;
-use IdemRelease qw(as check_each_path release_node);
+use IdemRelease qw(as check_each_path release_before release_node);
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -44,7 +44,10 @@ sub check
 	return;
 }
 
-check_each_path($node, slurp_file("$FindBin::RealBin/keys.sql"), $contents, \&check);
+# From 3.0 on, no sweeper gets an effect, so it is the handler's own process that has died.
+my $fill = slurp_file("$FindBin::RealBin/keys.sql");
+$fill =~ s/FROM \Kidem_unsent_take\('c', 1, '0'\)/idem_outbox WHERE destination = 'charge'/ unless release_before('3.0');
+check_each_path($node, $fill, $contents, \&check);
 
 $node->stop;
 done_testing();

@@ -8,7 +8,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../support", $FindBin::RealBin;
 use IdemPortable;
-use IdemRelease qw(as copy_of dump_of is_served release_before restore switch_to_this_build);
+use IdemRelease qw(as copy_of dump_of is_served first_position release_before restore switch_to_this_build);
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -26,16 +26,17 @@ sub fill_sql
 {
 	my ($round) = @_;
 	my $dismiss = release_before('2.0') ? "idem_resolve('$round-dismissed', 'c', 'dismiss')" : "idem_settle('$round-dismissed', 'c', 'letter', 'dismiss')";
+	my $admit = release_before('3.0') ? "idem_forget('$round-processed', 'c')" : "idem_settle('$round-processed', 'c', 'letter', 'replay')";
 	my $sql = qq{
 		SELECT idem_dead(id, 'c', 'no address', to_jsonb(id))
 		FROM unnest('{$round-replayed,$round-resent,$round-dismissed,$round-processed}'::text[]) id;
 		SELECT idem_dead('$round-empty', 'c', 'no payload');
-		SELECT $dismiss, idem_forget('$round-processed', 'c');
+		SELECT $dismiss, $admit;
 		SELECT idem_claim('$round-processed', 'c');
 		SELECT idem_claim('$round-reused', 'c', 'first');
 		SELECT idem_claim('$round-reused', 'c', 'second');};
 
-	$sql .= qq{SELECT idem_dead_position('$round', 8, 'c', 'unreadable', '"position"');} if $has{portable};
+	$sql .= qq{SELECT idem_dead_position('$round', 8, 'c', 'unreadable', '"position"'} . first_position() . ');' if $has{portable};
 	$sql .= qq{
 		SELECT idem_begin('$round-attempt', 'c');
 		SELECT idem_dead_attempt('$round-attempt', 'c', 1, 'declined', '"attempt"');

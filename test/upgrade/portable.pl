@@ -62,7 +62,7 @@ IdemTest::same_lines((map { dump_of($node, $_, '--schema-only') =~ s/^(--|\\).*/
 
 install('filled', $released);
 $node->safe_psql('filled', "\\set round first\n" . slurp_file("$FindBin::RealBin/fill.sql") . q{
-	SELECT idem_claim_position('orders', 7, 'ledger');
+	SELECT idem_claim_position('orders', n, 'ledger') FROM generate_series(0, 7) n;
 	SELECT idem_dead('poison', 'ledger', 'unreadable', '{"order": 1}');
 	UPDATE idem_setting SET retention = '30 days';
 	GRANT EXECUTE ON FUNCTION idem_claim, idem_complete, idem_claim_position TO app;

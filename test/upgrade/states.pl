@@ -7,7 +7,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../support", $FindBin::RealBin;
 use IdemPortable;
-use IdemRelease qw(as copy_of dump_of is_served release_before restore switch_to_this_build);
+use IdemRelease qw(as copy_of dump_of is_served first_position release_before restore switch_to_this_build);
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -24,12 +24,16 @@ my %update = (extension => 'ALTER EXTENSION idem_inbox UPDATE', portable => Idem
 my $has_retry_next = release_before('2.0');
 my $states = slurp_file("$FindBin::RealBin/states.sql");
 $states =~ s/idem_retry_next\('c'\)/idem_retry_take('c', 1, '0')/g unless $has_retry_next;
+$states =~ s/'"position"'\K/first_position()/e;
+# From 3.0 on, other content replaces a letter's only if an operator adopts it.
+$states .= q{SELECT idem_settle(message_id, consumer, entry, 'adopt') FROM idem_attention WHERE message_id = 'superseded' AND reason = 'mismatch';}
+  unless release_before('3.0');
 
 # The released columns.  When a held message is looked at again is left to the new version.
-# Before 3.0, the record of an open letter was called completed.
+# Before 3.0, the record of an open letter was called completed.  Before 3.1, an unsent message showed no payload.
 my $contents = q{
 	SELECT fact FROM (
-		SELECT (reason, message_id, consumer, since, attempt, deliveries, role, error, payload,
+		SELECT (reason, message_id, consumer, since, attempt, deliveries, role, error, CASE WHEN reason <> 'unsent' THEN payload END,
 				failures, entry, CASE WHEN consumer <> 'lost' THEN (state, due_at) END)::text
 		FROM idem_attention
 		UNION ALL SELECT (message_id, consumer, error, payload, since, settled_at, state, failures,
@@ -85,8 +89,8 @@ sub check_letters
 	my ($database, $is_updated) = @_;
 	my $app = sub { return as($node, 'app', $database, "@_") };
 
-	# The release itself lets a copy run a parked letter whose record was forgotten.
-	local $letters{forgotten}[1] = $is_updated ? $letters{forgotten}[1] : 'claimed';
+	# A release before 3.0 lets a copy run a parked letter whose record was forgotten.
+	local $letters{forgotten}[1] = $is_updated || !release_before('3.0') ? $letters{forgotten}[1] : 'claimed';
 	my ($copies, $outcomes) = letters_with(1);
 	my ($due, $retries) = letters_with(2);
 	my $take = $is_updated || !$has_retry_next ? q{idem_retry_take('c', 100)} : q{idem_retry_next('c', 100)};

@@ -36,6 +36,7 @@ SELECT idem_fail('mismatch', 'c', 'id reused', 'second', fingerprint => 'second'
 SELECT 'BEGIN', format($$SELECT idem_claim('m', %L)$$, name),
 	   $$SELECT idem_send_text('q', n::text, '{"n": 1}') FROM generate_series(1, 3) n$$, 'COMMIT'
 FROM unnest('{fresh,failing,leased,parked,lost}'::text[]) name \gexec
+SELECT idem_claim_position('s', 0, 'stream');
 SELECT 'BEGIN', format($$SELECT idem_claim_position('s', %s, 'stream')$$, n),
 	   format($$SELECT idem_send_text('q', '%s')$$, n), 'COMMIT'
 FROM generate_series(1, 3) n \gexec

@@ -7,7 +7,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../support", $FindBin::RealBin;
 use IdemLoadTest qw(drain_sql pass_days_sql);
-use IdemRelease qw(dump_of is_served release_before switch_to_this_build without_old_parts);
+use IdemRelease qw(dump_of is_served first_position release_before switch_to_this_build without_old_parts);
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -159,7 +159,7 @@ foreach my $database (sort keys %schemas)
 	$node->safe_psql($database, 'DROP PUBLICATION move');
 
 	$node->safe_psql($database, q{
-		SELECT idem_claim_position('orders', 7, 'ledger');
+		SELECT idem_claim_position('orders', 7, 'ledger'} . first_position() . q{);
 		SELECT idem_dead_position('orders', 8, 'ledger', 'unreadable', '{"order": 8}')})
 	  if $released_tables{idem_stream};
 	run_script($database, 'application.sql', schema => $schemas{$database});
