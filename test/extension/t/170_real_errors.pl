@@ -1,5 +1,6 @@
 # idem_cause() against the real errors of test/extension/causes/errors.csv, in both editions and in
-# several encodings.
+# several encodings.  Each library raised its errors inside a package's runner, so the table has what an
+# inbox stores.  Its column "problem" says which errors belong together, and is model-labelled.
 #
 # Subject: letter
 # Depth: quick
