@@ -38,15 +38,3 @@ idem_check_update(PG_FUNCTION_ARGS)
 						 first->statement)));
 	PG_RETURN_VOID();
 }
-
-/* pg_upgrade looks this symbol up in a database that still has idem_inbox_compat. */
-PG_FUNCTION_INFO_V1(idem_begin_compat);
-Datum
-idem_begin_compat(PG_FUNCTION_ARGS)
-{
-	ereport(ERROR,
-			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-			 errmsg("extension \"idem_inbox_compat\" is no longer supported"),
-			 errhint("Call the idem_begin() of extension \"idem_inbox\", and run DROP EXTENSION idem_inbox_compat.")));
-	PG_RETURN_VOID();
-}

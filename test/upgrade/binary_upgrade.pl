@@ -13,7 +13,6 @@ use Test::More;
 
 my $old = release_node();
 my $new = IdemTest::new_node('new', preload => 1, start => 0);
-my $has_compat = -e "$ENV{RELEASE_DIR}/src/idem_inbox_compat.control";
 my $fill = slurp_file("$FindBin::RealBin/fill.sql");
 my $records = q{
 	SELECT consumer, message_id, state, received_at, completed_at, attempt, lease_until, fingerprint, result FROM idem_inbox};
@@ -21,17 +20,9 @@ my $records = q{
 $old->safe_psql('postgres', "CREATE ROLE app; CREATE EXTENSION idem_inbox;\n\\set round first\n$fill");
 $old->safe_psql('postgres', 'SELECT idem_pack()') if $ENV{RELEASE_LAYOUT} =~ /packed/;
 $old->safe_psql('postgres', "\\set round second\n$fill");
-$old->safe_psql('postgres', 'CREATE EXTENSION idem_inbox_compat') if $has_compat;
 my $before = $old->safe_psql('postgres', $records);
 IdemTest::binary_upgrade($old, $new);
 
-if ($has_compat)
-{
-	my ($drop) = ($new->psql('postgres', q{SELECT idem_compat.idem_begin('m', 'c')}))[2] =~ /HINT: .* run (.*)\./;
-
-	ok($drop, 'a call of idem_inbox_compat says what to do');
-	$new->safe_psql('postgres', $drop);
-}
 $new->safe_psql('postgres', 'ALTER EXTENSION idem_inbox UPDATE');
 IdemTest::same_lines($new->safe_psql('postgres', $records), $before, 'the records are whole');
 is( $new->safe_psql('postgres', q{
