@@ -1,11 +1,9 @@
 ---- Arguments
 
-CREATE OR REPLACE FUNCTION @schema@._idem_check_name(what text, value text, max_bytes int DEFAULT 1024)
+CREATE OR REPLACE FUNCTION @schema@._idem_refuse_name(what text, value text, max_bytes int)
 RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
-	IF octet_length(value) BETWEEN 1 AND max_bytes THEN
-		RETURN value;
-	ELSIF value IS NULL THEN
+	IF value IS NULL THEN
 		RAISE null_value_not_allowed USING MESSAGE = what || ' must not be null';
 	ELSIF octet_length(value) = 0 THEN
 		RAISE invalid_parameter_value USING MESSAGE = what || ' must not be empty';
@@ -14,6 +12,15 @@ BEGIN
 		DETAIL = format('It has %s bytes, %s are allowed; it begins with "%s".',
 						octet_length(value), max_bytes, left(value, 40)),
 		HINT = 'Pass a digest instead, in every call; see idem_short_id().';
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_check_name(what text, value text, max_bytes int DEFAULT 1024)
+RETURNS text LANGUAGE plpgsql AS $$
+BEGIN
+	IF octet_length(value) BETWEEN 1 AND max_bytes THEN
+		RETURN value;
+	END IF;
+	RETURN @schema@._idem_refuse_name(what, value, max_bytes);
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_is_id_type(id_type regtype) RETURNS bool
@@ -41,6 +48,13 @@ BEGIN
 	RETURN id_type;
 END $$;
 
+-- The only test of an id's text.  It is inlined, so the fast paths can afford it.
+CREATE OR REPLACE FUNCTION @schema@._idem_is_bad_id(id text) RETURNS bool
+LANGUAGE sql IMMUTABLE RETURN (id = '' COLLATE "C") IS NOT FALSE OR octet_length(id) > 1024;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_check_id(id text) RETURNS text LANGUAGE sql
+RETURN CASE WHEN @schema@._idem_is_bad_id(id) THEN @schema@._idem_refuse_name('message id', id, 1024) ELSE id END;
+
 -- Checks a message id of any type, and returns it as text.  The placeholder "id"
 -- calls it for the argument message_id.
 CREATE OR REPLACE FUNCTION @schema@._idem_id(id_type regtype, printed text, is_null bool) RETURNS text
@@ -51,8 +65,7 @@ BEGIN
 	ELSIF id_type <> ALL ('{text,uuid,int8,int4}'::regtype[]) THEN
 		printed := CASE @schema@._idem_base_id_type(id_type) WHEN 'bpchar'::regtype THEN rtrim(printed) ELSE printed END;
 	END IF;
-	RETURN CASE WHEN octet_length(printed) BETWEEN 1 AND 1024 THEN printed
-				ELSE @schema@._idem_check_name('message id', printed) END;
+	RETURN @schema@._idem_check_id(printed);
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_is_bad_fingerprint(fingerprint bytea) RETURNS bool

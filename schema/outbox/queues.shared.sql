@@ -309,7 +309,7 @@ BEGIN
 END $$;
 
 -- Whether idem_unsent_ready() stops at a message.  Its caller would publish an effect instead of
--- performing it, unless that is a runner.  A runner asks with a setting, which 2.0 ignores.
+-- performing it, unless that is a runner.  A runner asks with a setting.
 CREATE OR REPLACE FUNCTION @private@._idem_is_withheld(headers jsonb) RETURNS bool LANGUAGE sql STABLE
 RETURN @private@._idem_is_effect(headers) AND current_setting('idem.effects', true) IS DISTINCT FROM 'on';
 

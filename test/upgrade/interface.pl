@@ -15,6 +15,26 @@ use Test::More;
 # The facts that the version in progress removes (-) and adds (+) on purpose.
 my %differences = (extension => <<'EXTENSION', portable => <<'PORTABLE');
 EXTENSION
+- function idem_resolve message_id anycompatible, consumer text, action text boolean f v f u t
+- function idem_retry_next consumer text, how_many integer DEFAULT 10, OUT message_id text, OUT body bytea, OUT headers jsonb, OUT payload jsonb, OUT failures integer, OUT reason text SETOF record f v f u t
+- function idem_unsent message_id anycompatible, consumer text, OUT id uuid, OUT destination text, OUT body bytea, OUT headers jsonb, OUT message_id text, OUT stored_at timestamp with time zone SETOF record f v f u t
+- function idem_unsent_next consumer text, how_many integer DEFAULT 100, older_than interval DEFAULT '00:01:00'::interval, OUT id uuid, OUT destination text, OUT body bytea, OUT headers jsonb, OUT message_id text, OUT stored_at timestamp with time zone SETOF record f v f u t
+- grant EXECUTE on idem_resolve(anycompatible,text,text) to a_application f
+- grant EXECUTE on idem_resolve(anycompatible,text,text) to a_operator f
+- grant EXECUTE on idem_resolve(anycompatible,text,text) to postgres f
+- grant EXECUTE on idem_resolve(anycompatible,text,text) to set_up f
+- grant EXECUTE on idem_retry_next(text,integer) to a_application f
+- grant EXECUTE on idem_retry_next(text,integer) to a_consumer f
+- grant EXECUTE on idem_retry_next(text,integer) to postgres f
+- grant EXECUTE on idem_retry_next(text,integer) to set_up f
+- grant EXECUTE on idem_unsent(anycompatible,text) to a_application f
+- grant EXECUTE on idem_unsent(anycompatible,text) to a_consumer f
+- grant EXECUTE on idem_unsent(anycompatible,text) to postgres f
+- grant EXECUTE on idem_unsent(anycompatible,text) to set_up f
+- grant EXECUTE on idem_unsent_next(text,integer,interval) to a_application f
+- grant EXECUTE on idem_unsent_next(text,integer,interval) to a_consumer f
+- grant EXECUTE on idem_unsent_next(text,integer,interval) to postgres f
+- grant EXECUTE on idem_unsent_next(text,integer,interval) to set_up f
 PORTABLE
 
 my @kinds = qw(application consumer operator monitor backup replication test);
