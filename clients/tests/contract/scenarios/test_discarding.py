@@ -192,13 +192,14 @@ def test_a_duplicate_after_a_refusal_does_not_postpone_the_next_effect(world):
 
 @scenario(only=["python", "dotnet"])
 def test_a_duplicate_during_an_effect_does_not_postpone_the_next(world):
-    """In Node.js, such a duplicate hands nothing over to the dispatcher."""
+    """It reaches another runner. In Node.js, it hands nothing over to the dispatcher."""
     gate = Gate()
     runner, begun = start(world, 3 * ["email"], gate)
+    other, begun_by_other = start(world, [], gate)
     runner.handle("a")
     gate.wait_for()
-    runner.handle("a").wait()
+    other.handle("a").wait()
     with race_for_second_email(world):
         gate.open()
     eventually(lambda: world.unsent("error"), {})
-    expect(begun, ["email 1", "email 2", "email 3"])
+    expect(sorted(begun + begun_by_other), ["email 1", "email 2", "email 3"])
