@@ -37,6 +37,15 @@ public abstract class ParkingMetricsTests(Edition edition) : RunnerBase(edition)
     }
 
     [Fact]
+    public async Task A_consumers_dead_messages_have_their_state()
+    {
+        using var listener = Listen("idem_inbox.verdicts");
+        foreach (var id in new[] { "good", "invalid", "failing" })
+            await Consumer(Fails).HandleAsync(Message(id));
+        Assert.Equal(["Ack", "Dead parked", "Dead retrying"], counted);
+    }
+
+    [Fact]
     public async Task The_schedules_last_try_counts_as_parked()
     {
         using var listener = Listen("idem_inbox.verdicts");

@@ -11,14 +11,15 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
     public static string Explain(Exception error) =>
         error.Describe() + Remedy(error.Find<PostgresException>());
 
-    public void Report(string id, InboxResult result)
+    public void Report(PendingMessage pending)
     {
-        InboxTrace.Count(consumer, result.Verdict);
+        var result = pending.Result;
+        InboxTrace.Count(pending, result.Verdict);
         if (result is { Verdict: Verdict.Ack, Error: null })
             return;
         var level = result.Verdict == Verdict.Retry ? LogLevel.Warning : LogLevel.Error;
         var cause = result.Error is { } error ? Explain(error) : $"{result.Outcome}";
-        var shown = ErrorText.Printable(id, 200);
+        var shown = ErrorText.Printable(pending.Message.Id, 200);
         LogVerdict(log, level, consumer, shown, result.Verdict, cause, result.Error);
     }
 

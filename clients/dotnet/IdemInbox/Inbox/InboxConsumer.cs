@@ -82,7 +82,7 @@ public sealed partial class InboxConsumer
                 Failing.Remove((Name, pending.Message.Id));
                 Copied.Remove((Name, pending.Message.Id));
             }
-            log.Report(pending.Message.Id, pending.Result);
+            log.Report(pending);
         }
         if (Array.Exists(all, pending => pending.CommittedByHandler))
             throw ClaimTransaction.Ended();

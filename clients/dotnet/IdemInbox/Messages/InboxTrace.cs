@@ -65,19 +65,13 @@ internal sealed class InboxTrace : IDisposable
     public static Activity StartPoll() => new Activity("idem_inbox.poll") { IsAllDataRequested = false }
         .SetParentId(ActivityTraceId.CreateRandom(), ActivitySpanId.CreateRandom(), ActivityTraceFlags.None).Start();
 
-    public static void Count(string consumer, Verdict verdict)
-    {
-        if (Verdicts.Enabled)
-            Verdicts.Add(1, new(ConsumerTag, consumer), new(VerdictTag, verdict.ToString()));
-    }
-
     // Only the verdict Dead has a state, which is spelled as in idem_attention.
     public static void Count(PendingMessage pending, Verdict verdict)
     {
         if (verdict == Verdict.Dead)
             CountDead(pending.Consumer, pending.WillBeRetried);
-        else
-            Count(pending.Consumer, verdict);
+        else if (Verdicts.Enabled)
+            Verdicts.Add(1, new(ConsumerTag, pending.Consumer), new(VerdictTag, verdict.ToString()));
     }
 
     public static void CountDead(string consumer, bool willBeRetried) => Verdicts.Add(1, new(ConsumerTag, consumer),

@@ -88,7 +88,7 @@ internal sealed class Tries(Service service, Storing storing, HandlerOutbox outb
             switch (pending.Outcome, error)
             {
                 case (Outcome.Claimed or Outcome.Duplicate, null):
-                    InboxTrace.Count(pending.Consumer, Verdict.Ack);
+                    InboxTrace.Count(pending, Verdict.Ack);
                     return TryEnd.Processed;
                 case (Outcome.OutOfOrder, null):
                 case (Outcome.Busy, null) when pending.IsLetter:    // held since it was taken
