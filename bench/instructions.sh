@@ -6,7 +6,7 @@
 # A session's first statement is not prepared, and reads its pages from the operating system.
 # The later statements are prepared, and find their pages in shared buffers.
 #
-# COPT=-DIDEM_DESCENT_TESTED=0 shows what src/table/descent.c saves.  With ROWS=100000, that is
+# COPT=-DIDEM_DESCENT_TESTED=0 shows what src/core/table/descent.c saves.  With ROWS=100000, that is
 # 7 thousand instructions for a new message or a recent duplicate, and 16 for a packed one.
 
 # shellcheck source=bench/inbox.sh

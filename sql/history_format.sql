@@ -1,7 +1,7 @@
 --
 -- The format of history
 --
--- These bytes were computed from src/history/format.h, not by the extension.  Dumps
+-- These bytes were computed from src/core/history/format.h, not by the extension.  Dumps
 -- contain such bytes, so every later version has to read them.
 --
 CREATE EXTENSION idem_inbox;

@@ -8,7 +8,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_fingerprint(payload text) RETURNS bytea
 LANGUAGE sql IMMUTABLE STRICT PARALLEL SAFE
 RETURN substr(sha256(decode(replace(payload COLLATE "C", chr(92), repeat(chr(92), 2)), 'escape')), 1, 16);
 
--- Hashes the same tokens as src/base/fingerprint.c; jsonb prints in storage order.
+-- Hashes the same tokens as src/optional/mismatch/fingerprint.c; jsonb prints in storage order.
 CREATE OR REPLACE FUNCTION @schema@.idem_fingerprint(payload jsonb) RETURNS bytea
 LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

@@ -1,7 +1,7 @@
 --
 -- The record of a stored message, for the shared SQL
 --
--- SQL cannot reach a record, which may be packed; see src/letter/mark.c.
+-- SQL cannot reach a record, which may be packed; see src/optional/letter/mark.c.
 CREATE FUNCTION idem_inbox_private._idem_change_mark(c int4, id text, change text) RETURNS bool
 	AS 'MODULE_PATHNAME', 'idem_change_mark' LANGUAGE C VOLATILE STRICT PARALLEL UNSAFE;
 

@@ -10,7 +10,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "table/hazard.h"
+#include "core/table/hazard.h"
 
 #include "miscadmin.h"
 

@@ -7,7 +7,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "base/base.h"
+#include "core/base/base.h"
 
 /* Not 42501 or 42883, which the packages of 1.x take as a reason to stop retrying. */
 static Datum

@@ -14,7 +14,7 @@ use Test::More;
 my $top = "$FindBin::RealBin/../../..";
 
 plan skip_all => 'the sources are not built here'
-  if !glob "$top/src/*/*.o";
+  if !glob "$top/src/*/*/*.o";
 
 my $said = qx("$top/tools/layers/run" 2>&1);
 is($? . $said, '0', 'no call and no header from above, no circle');

@@ -5,7 +5,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "history/format.h"
+#include "core/history/format.h"
 
 #include "fuzz.h"
 

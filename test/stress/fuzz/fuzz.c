@@ -16,7 +16,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "base/base.h"
+#include "core/base/base.h"
 
 #include "catalog/pg_type.h"
 #include "fuzz.h"

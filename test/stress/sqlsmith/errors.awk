@@ -1,7 +1,7 @@
 # Judges the errors of class XX in a verbose server log whose lines begin with
 # the SQLSTATE:
 #
-#     awk -f errors.awk src/*/*.[ch] server.log
+#     awk -f errors.awk src/*/*.[ch] src/*/*/*.[ch] server.log
 #
 # Prints each fault of the extension with its statement, and fails if there is
 # one.  Other errors are only counted.

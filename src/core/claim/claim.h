@@ -1,0 +1,118 @@
+/*-------------------------------------------------------------------------
+ *
+ * claim.h
+ *	  Claims, and what the end of their transaction does with them.
+ *
+ * A message is claimed once while its record is kept.  A function decides on
+ * the latest version of a record and changes that very version, or starts
+ * again.  No buffer is held between two steps.  What is remembered of a
+ * transaction's claims lives in TopTransactionContext; all else in the call's
+ * memory context.
+ *
+ * A function named idem_call_... does what the SQL function of that name does,
+ * within another one's call.
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef IDEM_CLAIM_H
+#define IDEM_CLAIM_H
+
+#include "core/claim/xact_claims.h"
+#include "core/record/record.h"
+#include "core/consumer/consumer.h"
+
+#include "utils/jsonb.h"
+
+/* The SQLSTATEs of idem_claim_strict(). */
+#define IDEM_ERRCODE_DUPLICATE MAKE_SQLSTATE('I', 'D', '0', '0', '1')
+#define IDEM_ERRCODE_BUSY MAKE_SQLSTATE('I', 'D', '0', '0', '2')
+#define IDEM_ERRCODE_IN_PROGRESS MAKE_SQLSTATE('I', 'D', '0', '0', '3')
+#define IDEM_ERRCODE_NEEDS_RECONCILIATION MAKE_SQLSTATE('I', 'D', '0', '0', '4')
+#define IDEM_ERRCODE_MISMATCH MAKE_SQLSTATE('I', 'D', '0', '0', '5')
+#define IDEM_ERRCODE_OUT_OF_ORDER MAKE_SQLSTATE('I', 'D', '0', '0', '6')
+
+/* What is to be claimed, and how. */
+typedef struct IdemClaim
+{
+	IdemCall	call;
+	IdemKey		key;
+	IdemConsumer consumer;
+	IdemPatience patience;
+	bytea	   *fingerprint;	/* NULL: unknown */
+	text	   *order_key;		/* NULL: unordered */
+	bool		strict;			/* what is not claimed will raise */
+	bool		retry;			/* only if the message has an open dead letter */
+	bool		two_phase;
+	int32		attempt;		/* set upon a claim: its number; 0: none */
+	const Interval *lease;		/* of a two-phase attempt; NULL: unsaid */
+	bool		imported;		/* a record of another inbox, no claim */
+	bool		receiving;		/* an import that leaves a letter's record */
+	TimestampTz received_at;	/* of an imported record */
+} IdemClaim;
+
+/* target.c */
+extern int32 idem_call_consumer_id(const IdemCall *call);
+extern int32 idem_call_known_consumer_id(const IdemCall *call);
+extern IdemKey idem_call_key(const IdemCall *call);
+extern bool idem_call_find_row(IdemCall *call, IdemConsumer *consumer, IdemRecord *record);
+extern bool idem_call_find(IdemCall *call, IdemConsumer *consumer, IdemRecord *record);
+extern void idem_call_find_to_change(IdemCall *call, IdemConsumer *consumer,
+									 IdemRecord *record);
+extern bool idem_completed_here(const IdemKey *key);
+
+/* quarantine.c */
+extern bool idem_content_differs(const bytea *fingerprint, const IdemRecord *record);
+extern bool idem_quarantine(const IdemClaim *claim, const IdemRecord *record);
+extern void idem_announce(const IdemCall *call);
+extern void idem_report_mismatch(const IdemCall *call);
+extern bool idem_quarantine_explain(const IdemKey *key, Datum failure);
+extern bool idem_quarantine_dismiss_all(int32 consumer_id);
+
+/* cursor.c */
+extern void idem_watch_cursor(FunctionCallInfo fcinfo);
+extern void idem_cursors_abort_sub(SubTransactionId subid);
+
+/* guard.c */
+extern void idem_guard_init(void);
+extern void idem_commit_synchronously(void);
+extern void idem_note_batch(void);
+extern bool idem_has_claimed(void);
+
+/* order.c */
+extern bool idem_is_out_of_order(const IdemClaim *claim);
+
+/* renew.c */
+extern bool idem_renew(const IdemClaim *claim, IdemRecord *record);
+
+/* returned.c */
+extern bool idem_letter_refuses(const IdemClaim *claim, IdemRecord *record);
+extern bool idem_letter_is_available(const IdemClaim *claim);
+extern void idem_letter_close(IdemClaim *claim);
+extern bool idem_letter_reopen(const IdemKey *key);
+
+/* claim.c */
+extern bytea *idem_fingerprint_arg(FunctionCallInfo fcinfo, int argno);
+extern TimestampTz idem_lease_end(const Interval *lease,
+								  const IdemConsumer *consumer,
+								  TimestampTz now);
+extern bool idem_claim_wait(const IdemClaim *claim, TransactionId pending);
+extern IdemOutcome idem_claim_answer(const IdemClaim *claim, IdemOutcome outcome);
+extern bytea *idem_check_fingerprint(bytea *fingerprint);
+extern IdemOutcome idem_claim_message(IdemClaim *claim);
+extern IdemOutcome idem_call_claim(IdemClaim *claim, const char *function,
+								   FunctionCallInfo fcinfo);
+extern Datum idem_outcome_datum(IdemOutcome outcome);
+
+/* strict.c */
+extern void idem_strict_init(void);
+extern void idem_require_claimed(const IdemClaim *claim, IdemOutcome outcome,
+								 bool claimed_here);
+
+/* batch.c */
+extern Datum *idem_array_arg(FunctionCallInfo fcinfo, int argno, const char *name,
+							 Oid *type, bool **isnull, int *n);
+extern bool idem_message_ids_omitted(FunctionCallInfo fcinfo, int argno);
+extern Datum *idem_message_ids_arg(FunctionCallInfo fcinfo, int argno,
+								   IdemCall *call, int *n);
+
+#endif							/* IDEM_CLAIM_H */
