@@ -4,7 +4,7 @@
 --
 -- @lock idem_attention
 
--- @shared inbox/settling.shared.sql
+-- @shared admin/settling.shared.sql
 
 -- @shared outbox/decisions.shared.sql
 

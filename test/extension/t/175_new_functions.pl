@@ -82,14 +82,14 @@ foreach my $edition (qw(extension portable))
 	cmp_ok(scalar @all, '>', 50, "$edition: found the public objects");
 	is(join(' ', without(\@all, keys %is_for_owner, map { objects($edition, "new_$_") } @kinds)),
 		'', "$edition: each is in a kind of idem_grant()")
-	  or diag 'Add these to idem_grant(), in schema/setup/grants.shared.sql.';
+	  or diag 'Add these to idem_grant(), in schema/core/setup/grants.shared.sql.';
 }
 
 foreach my $kind (@kinds)
 {
 	is(join(' ', without([ objects('extension', "new_$kind") ], objects('updated', "old_$kind"))),
 		'', "the update gives an existing role of the kind $kind what a new one gets")
-	  or diag 'Add these to the update, and give them a predecessor in _idem_missing_grants(), in schema/setup/grants.shared.sql.';
+	  or diag 'Add these to the update, and give them a predecessor in _idem_missing_grants(), in schema/core/setup/grants.shared.sql.';
 }
 
 my $changelog = slurp_file(IdemPortable::path('CHANGELOG.md'));

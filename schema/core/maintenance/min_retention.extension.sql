@@ -1,5 +1,5 @@
 --
--- What this edition provides for schema/maintenance/min_retention.shared.sql
+-- What this edition provides for schema/core/maintenance/min_retention.shared.sql
 --
 CREATE FUNCTION idem_inbox_private._idem_lock_min_retention() RETURNS interval LANGUAGE plpgsql AS $$
 DECLARE

@@ -1,4 +1,4 @@
----- This edition's part of schema/base/json_size.shared.sql
+---- This edition's part of schema/core/base/json_size.shared.sql
 --
 -- src/core/base/json_size.c has the same rules.
 

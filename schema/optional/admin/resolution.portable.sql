@@ -1,6 +1,6 @@
 ---- The audit log: what later versions added to idem_resolution, and the entry for an effect
 
--- Version 1.9 added this; see schema/inbox/resolution.extension.sql.
+-- Version 1.9 added this; see schema/optional/admin/resolution.extension.sql.
 DO $$
 BEGIN
 	IF NOT EXISTS (SELECT FROM pg_attribute

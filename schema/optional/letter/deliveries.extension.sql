@@ -49,7 +49,7 @@ CREATE FUNCTION idem_text(bytes bytea) RETURNS text
 COMMENT ON FUNCTION idem_text(bytea) IS
 'advanced: any bytes as a key or a reason: their text if they are UTF-8, otherwise the escape format';
 
--- For schema/inbox/deliveries.shared.sql.
+-- For schema/optional/letter/deliveries.shared.sql.
 CREATE FUNCTION idem_inbox_private._idem_fail_text(
 	message_id text, consumer text, reason text, body bytea, headers jsonb, fingerprint bytea, retry bool
 ) RETURNS bool

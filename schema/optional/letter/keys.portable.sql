@@ -1,6 +1,6 @@
 ---- Order per key; see keys.shared.sql for the lines themselves
 
--- Version 1.5 added these; schema/letter/letters.extension.sql and schema/letter/keys.extension.sql describe them.
+-- Version 1.5 added these; schema/optional/letter/letters.extension.sql and schema/optional/letter/keys.extension.sql describe them.
 DO $$
 BEGIN
 	IF to_regclass('@schema@.idem_wakeup') IS NULL THEN

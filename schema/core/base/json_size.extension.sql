@@ -1,5 +1,5 @@
 --
--- This edition's part of schema/base/json_size.shared.sql
+-- This edition's part of schema/core/base/json_size.shared.sql
 --
 CREATE FUNCTION idem_inbox_private._idem_count_digits(value jsonb) RETURNS bigint
 	AS 'MODULE_PATHNAME', 'idem_count_digits' LANGUAGE C IMMUTABLE STRICT PARALLEL SAFE;

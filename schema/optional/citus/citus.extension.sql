@@ -1,5 +1,5 @@
 --
--- What this edition provides for schema/citus/citus.shared.sql; see also src/optional/citus/citus.c
+-- What this edition provides for schema/optional/citus/citus.shared.sql; see also src/optional/citus/citus.c
 --
 -- The table idem_citus gets a schema of its own.  In the inbox's, a GRANT ON ALL TABLES
 -- would let other roles add triggers, which would run as the extension's owner.  In the

@@ -2,12 +2,12 @@
 --
 -- The functions named _idem_* are private and work on the ordinary tables.  Their
 -- callers have checked the consumer's owner and pinned search_path.  The argument
--- c is the consumer's number, and id is a message id.  schema/letter/letters.extension.sql lists
--- the states of a letter, and schema/outbox/table.extension.sql those of an unsent message.
+-- c is the consumer's number, and id is a message id.  schema/optional/letter/letters.extension.sql lists
+-- the states of a letter, and schema/optional/outbox/table.extension.sql those of an unsent message.
 --
 -- The rules at the top of portable/idem_inbox.sql apply, and each edition fills in
 -- the placeholders.  A PL/pgSQL body looks its names up when it runs, so it uses
--- the placeholder "private"; schema/base/private_schema.extension.sql says why.
+-- the placeholder "private"; schema/core/base/private_schema.extension.sql says why.
 
 CREATE OR REPLACE FUNCTION @private@._idem_check_writable(function_name text)
 RETURNS void LANGUAGE plpgsql AS $$

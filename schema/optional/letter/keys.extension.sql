@@ -1,5 +1,5 @@
 --
--- Order per key; schema/letter/keys.shared.sql explains it
+-- Order per key; schema/optional/letter/keys.shared.sql explains it
 --
 CREATE TABLE idem_wakeup (
 	noted_at		timestamptz NOT NULL,

@@ -35,7 +35,7 @@ BEGIN
 		CREATE INDEX idem_outbox_next ON @schema@.idem_outbox (consumer_id, held, due_at)
 			WHERE due_at IS NOT NULL AND parked IS NULL;
 	END IF;
-	-- And version 1.6 these, which schema/outbox/table.extension.sql describes.
+	-- And version 1.6 these, which schema/optional/outbox/table.extension.sql describes.
 	IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = '@schema@.idem_outbox'::regclass AND attname = 'leased_until') THEN
 		ALTER TABLE @schema@.idem_outbox
 			ADD ordering_key text COLLATE "C", ADD place bigint, ADD leased_until timestamptz, ADD tries int;

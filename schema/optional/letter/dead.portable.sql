@@ -29,7 +29,7 @@ BEGIN
 		CREATE INDEX idem_quarantine_letters ON @schema@.idem_quarantine (consumer_id, last_at) WHERE fingerprint = '';
 		COMMENT ON TABLE @schema@.idem_letter IS 'dead letters; read the view idem_dead_letters';
 	END IF;
-	-- Version 1.4 added these; schema/letter/letters.extension.sql describes them.
+	-- Version 1.4 added these; schema/optional/letter/letters.extension.sql describes them.
 	IF NOT EXISTS (SELECT FROM pg_attribute
 				   WHERE attrelid = '@schema@.idem_letter'::regclass AND attname = 'leased_until') THEN
 		ALTER TABLE @schema@.idem_letter
