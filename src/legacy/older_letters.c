@@ -4,11 +4,11 @@
  *	  Marks the records of letters that versions before 1.3 stored.
  *
  * Without the mark such a record would expire, and a replay could then process
- * a message twice.  schema/letter/older.shared.sql does the work.
+ * a message twice.  schema/legacy/older.shared.sql does the work.
  *
  *-------------------------------------------------------------------------
  */
-#include "core/maintenance/maintenance.h"
+#include "optional/mismatch/mismatch.h"
 #include "core/consumer/manifest.h"
 #include "optional/table/shared.h"
 

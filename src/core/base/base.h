@@ -48,7 +48,7 @@
 #define IDEM_RECENT IDEM_OLD_TABLES
 #define IDEM_RECORD_TABLES (IDEM_RECENT + 1)
 
-/* Holds the shared SQL functions; see schema/base/private_schema.extension.sql. */
+/* Holds the shared SQL functions; see schema/core/base/private_schema.extension.sql. */
 #define IDEM_PRIVATE_SCHEMA "idem_inbox_private"
 
 typedef enum IdemOutcome
@@ -202,11 +202,6 @@ extern bool idem_holds_lock(Oid relid, LOCKMODE lockmode);
 extern void idem_unlock(IdemRelation table, LOCKMODE lockmode);
 extern Relation idem_table_open(IdemRelation table, LOCKMODE lockmode);
 extern Relation idem_index_open(IdemRelation index, LOCKMODE lockmode);
-
-/* citus.c */
-extern bool idem_may_have_citus;
-extern void idem_join_citus(void);
-extern void idem_require_citus_setup(void);
 
 /* database.c */
 extern bool idem_find_database(Oid database, Name name);

@@ -7,6 +7,7 @@
  *-------------------------------------------------------------------------
  */
 #include "core/base/base.h"
+#include "core/optional.h"
 
 #include "common/int.h"
 #include "lib/stringinfo.h"

@@ -92,7 +92,7 @@ static const struct IndexDefinition definitions[] = {
 	PRIMARY_KEY("idem_history_filter", "segment_id, part")
 };
 
-/* The indexes that schema/outbox/table.extension.sql leaves half empty. */
+/* The indexes that schema/optional/outbox/table.extension.sql leaves half empty. */
 static const char *
 storage_of(const struct IndexDefinition *index)
 {

@@ -5,7 +5,7 @@
  *
  * A number such as 1e131071 takes 16 bytes in jsonb, and 131 kB as text, which
  * is the only form in which clients and dumps get it.  PostgreSQL cannot cancel
- * the printing.  schema/base/json_size.portable.sql has the same rules.
+ * the printing.  schema/core/base/json_size.portable.sql has the same rules.
  *
  *-------------------------------------------------------------------------
  */

@@ -12,6 +12,7 @@
 #include "core/claim/claim.h"
 #include "core/base/settings.h"
 #include "core/base/tally.h"
+#include "core/optional.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"

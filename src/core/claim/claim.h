@@ -23,14 +23,6 @@
 
 #include "utils/jsonb.h"
 
-/* The SQLSTATEs of idem_claim_strict(). */
-#define IDEM_ERRCODE_DUPLICATE MAKE_SQLSTATE('I', 'D', '0', '0', '1')
-#define IDEM_ERRCODE_BUSY MAKE_SQLSTATE('I', 'D', '0', '0', '2')
-#define IDEM_ERRCODE_IN_PROGRESS MAKE_SQLSTATE('I', 'D', '0', '0', '3')
-#define IDEM_ERRCODE_NEEDS_RECONCILIATION MAKE_SQLSTATE('I', 'D', '0', '0', '4')
-#define IDEM_ERRCODE_MISMATCH MAKE_SQLSTATE('I', 'D', '0', '0', '5')
-#define IDEM_ERRCODE_OUT_OF_ORDER MAKE_SQLSTATE('I', 'D', '0', '0', '6')
-
 /* What is to be claimed, and how. */
 typedef struct IdemClaim
 {
@@ -50,6 +42,14 @@ typedef struct IdemClaim
 	TimestampTz received_at;	/* of an imported record */
 } IdemClaim;
 
+/* A one-transaction claim that this transaction holds. */
+typedef struct IdemHeldClaim
+{
+	IdemKey		key;
+	IdemRecord	record;
+	RememberedClaim *remembered;	/* valid until the next write */
+} IdemHeldClaim;
+
 /* target.c */
 extern int32 idem_call_consumer_id(const IdemCall *call);
 extern int32 idem_call_known_consumer_id(const IdemCall *call);
@@ -60,13 +60,8 @@ extern void idem_call_find_to_change(IdemCall *call, IdemConsumer *consumer,
 									 IdemRecord *record);
 extern bool idem_completed_here(const IdemKey *key);
 
-/* quarantine.c */
-extern bool idem_content_differs(const bytea *fingerprint, const IdemRecord *record);
-extern bool idem_quarantine(const IdemClaim *claim, const IdemRecord *record);
-extern void idem_announce(const IdemCall *call);
-extern void idem_report_mismatch(const IdemCall *call);
-extern bool idem_quarantine_explain(const IdemKey *key, Datum failure);
-extern bool idem_quarantine_dismiss_all(int32 consumer_id);
+/* complete.c */
+extern bool idem_find_held_claim(const IdemCall *call, IdemHeldClaim *claim, bool with_record);
 
 /* cursor.c */
 extern void idem_watch_cursor(FunctionCallInfo fcinfo);
@@ -78,17 +73,8 @@ extern void idem_commit_synchronously(void);
 extern void idem_note_batch(void);
 extern bool idem_has_claimed(void);
 
-/* order.c */
-extern bool idem_is_out_of_order(const IdemClaim *claim);
-
 /* renew.c */
 extern bool idem_renew(const IdemClaim *claim, IdemRecord *record);
-
-/* returned.c */
-extern bool idem_letter_refuses(const IdemClaim *claim, IdemRecord *record);
-extern bool idem_letter_is_available(const IdemClaim *claim);
-extern void idem_letter_close(IdemClaim *claim);
-extern bool idem_letter_reopen(const IdemKey *key);
 
 /* claim.c */
 extern bytea *idem_fingerprint_arg(FunctionCallInfo fcinfo, int argno);
@@ -102,17 +88,5 @@ extern IdemOutcome idem_claim_message(IdemClaim *claim);
 extern IdemOutcome idem_call_claim(IdemClaim *claim, const char *function,
 								   FunctionCallInfo fcinfo);
 extern Datum idem_outcome_datum(IdemOutcome outcome);
-
-/* strict.c */
-extern void idem_strict_init(void);
-extern void idem_require_claimed(const IdemClaim *claim, IdemOutcome outcome,
-								 bool claimed_here);
-
-/* batch.c */
-extern Datum *idem_array_arg(FunctionCallInfo fcinfo, int argno, const char *name,
-							 Oid *type, bool **isnull, int *n);
-extern bool idem_message_ids_omitted(FunctionCallInfo fcinfo, int argno);
-extern Datum *idem_message_ids_arg(FunctionCallInfo fcinfo, int argno,
-								   IdemCall *call, int *n);
 
 #endif							/* IDEM_CLAIM_H */

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * complete.c
- *	  Ending a claim: idem_complete(), idem_finish(), idem_release().
+ *	  Ending a claim: idem_complete(), idem_finish().
  *
  * A one-transaction claim is stored as completed from the start, because it
  * commits only with the work.  Completing it therefore writes nothing but a
@@ -9,11 +9,11 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "optional/admin/admin.h"
+#include "core/claim/claim.h"
 #include "core/base/json_size.h"
 #include "core/base/settings.h"
 #include "core/base/tally.h"
-#include "optional/watch/watch.h"
+#include "core/optional.h"
 
 #include "access/detoast.h"
 #include "access/htup_details.h"
@@ -33,14 +33,6 @@ enum
 	ARG_ATTEMPT
 };
 
-/* A one-transaction claim that this transaction holds. */
-typedef struct HeldClaim
-{
-	IdemKey		key;
-	IdemRecord	record;
-	RememberedClaim *remembered;	/* valid until the next write */
-} HeldClaim;
-
 /* Is this the record that was claimed, and not a later one with its key? */
 static bool
 is_record_of(const RememberedClaim *claim, const IdemRecord *record)
@@ -59,8 +51,8 @@ is_record_of(const RememberedClaim *claim, const IdemRecord *record)
  *
  * Error: 0A000 if the id names a claimed stream position.
  */
-static bool
-find_claim(const IdemCall *call, HeldClaim *claim, bool with_record)
+bool
+idem_find_held_claim(const IdemCall *call, IdemHeldClaim *claim, bool with_record)
 {
 	IdemConsumer consumer;
 
@@ -224,7 +216,7 @@ complete_open_claims(const Datum *result)
 }
 
 static bool
-complete_claim(HeldClaim *claim, const Datum *result, const int32 *attempt)
+complete_claim(IdemHeldClaim *claim, const Datum *result, const int32 *attempt)
 {
 	if (attempt != NULL)
 		idem_check_attempt(attempt, &claim->record);
@@ -260,13 +252,13 @@ complete_message(FunctionCallInfo fcinfo)
 	const int32 *attempt = PG_ARGISNULL(ARG_ATTEMPT) ? NULL : &number;
 	const Datum *result;
 	IdemCall	call;
-	HeldClaim	claim = {0};
+	IdemHeldClaim	claim = {0};
 	bool		completed;
 
 	idem_call_start(&call, "idem_complete()", fcinfo, ARG_MESSAGE_ID,
 					ARG_CONSUMER, true);
 	result = result_arg(fcinfo, ARG_RESULT);
-	if (find_claim(&call, &claim, result != NULL || attempt != NULL))
+	if (idem_find_held_claim(&call, &claim, result != NULL || attempt != NULL))
 		completed = complete_claim(&claim, result, attempt);
 	else
 	{
@@ -356,63 +348,4 @@ idem_complete_claims(PG_FUNCTION_ARGS)
 	(void) idem_complete_all();
 
 	PG_RETURN_INT32((int32) count);
-}
-
-static void
-release_claim(HeldClaim *claim, const char *consumer)
-{
-	int32		consumer_id = claim->key.consumer_id;
-
-	idem_claim_set_state(claim->remembered, IDEM_CLAIM_RELEASED);
-
-	/* Counted now, so that the caller can consult idem_failures(). */
-	if (!claim->remembered->failure_counted)
-		idem_failing_claim_ended(idem_relation(IDEM_CONSUMER_TABLE), consumer,
-								 claim->key.message_id, false);
-	claim->remembered->failure_counted = true;
-
-	idem_tally_add(consumer_id, IDEM_COUNT_CLAIMED, -1);
-	idem_tally_add(consumer_id, IDEM_COUNT_ROLLED_BACK, 1);
-	idem_outbox_discard(&claim->key);
-	if (!(idem_letter_reopen(&claim->key) ? idem_mark_record(&claim->record, true)
-		  : idem_forget_record(&claim->record)))
-		elog(ERROR, "could not remove a record that this transaction inserted");
-}
-
-/*
- * idem_release(message_id, consumer text) → bool
- *
- * Withdraws a one-transaction claim of this transaction, so that the message
- * can be claimed again.  Returns false if there is no such claim.
- *
- * Error: P0002 if the transaction then has an open claim, which may be the one
- * that was meant, and would be completed without its work.
- */
-PG_FUNCTION_INFO_V1(idem_release);
-Datum
-idem_release(PG_FUNCTION_ARGS)
-{
-	IdemCall	call;
-	HeldClaim	claim = {0};
-	const RememberedClaim *open;
-	bool		held;
-
-	idem_call_start(&call, "idem_release()", fcinfo, 0, 1, true);
-	held = find_claim(&call, &claim, true);
-	if (held)
-		release_claim(&claim, call.consumer_name);
-	else
-	{
-		bool		is_harmful = idem_open_claims(&open) > 0;
-
-		ereport(is_harmful ? ERROR : WARNING,
-				(errcode(is_harmful ? ERRCODE_NO_DATA_FOUND : ERRCODE_WARNING),
-				 errmsg("message \"%s\" is not claimed for consumer \"%s\" in this transaction",
-						idem_message_id_text(call.message_id), call.consumer_name),
-				 errdetail("Nothing was released."),
-				 errhint("Pass the id exactly as it was claimed; some drivers send binary values in an array as hexadecimal text.")));
-	}
-	idem_call_end(&call);
-
-	PG_RETURN_BOOL(held);
 }

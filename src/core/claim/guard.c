@@ -9,7 +9,7 @@
 #include "core/claim/claim.h"
 #include "core/base/settings.h"
 #include "core/base/tally.h"
-#include "optional/watch/watch.h"
+#include "core/optional.h"
 
 #include "access/xact.h"
 #include "replication/syncrep.h"

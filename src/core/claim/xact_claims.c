@@ -12,7 +12,7 @@
  */
 #include "core/claim/claim.h"
 #include "core/base/tally.h"
-#include "optional/watch/watch.h"
+#include "core/optional.h"
 
 #include "access/xact.h"
 #include "common/hashfn.h"

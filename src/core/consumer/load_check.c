@@ -12,6 +12,7 @@
 #include "core/consumer/consumer.h"
 #include "core/history/state.h"
 #include "core/consumer/manifest.h"
+#include "core/optional.h"
 
 #include "access/htup_details.h"
 #include "funcapi.h"

@@ -83,10 +83,6 @@ typedef struct IdemStep
 	int64		expired;		/* records, of removed consumers too */
 } IdemStep;
 
-/* salvage.c */
-extern const char *idem_history_problem(void);
-extern bool idem_history_salvage(void);
-
 /* state.c */
 extern HeapTuple idem_state_row(Snapshot snapshot);
 extern void idem_state_read(Relation table, Snapshot snapshot, IdemState *state);

@@ -13,10 +13,6 @@
 /* A duplicate renews its record at most this often per retention period. */
 #define IDEM_RENEWALS 16
 
-/* The columns that tell when an entry was settled and a decision made. */
-#define IDEM_QUARANTINE_DISMISSED_AT 9
-#define IDEM_RESOLUTION_RESOLVED_AT 1
-
 /* How a step has ended.  If it did several things, this is the last. */
 typedef enum IdemStepResult
 {
@@ -51,9 +47,6 @@ typedef enum IdemVacuumResult
 	IDEM_VACUUM_TRUNCATED
 } IdemVacuumResult;
 
-/* older_letters.c */
-extern bool idem_protect_older_letters(void);
-
 /* retention.c */
 extern void idem_apply_retention(IdemStep *step);
 
@@ -64,10 +57,6 @@ extern IdemVacuumResult idem_vacuum_and_shrink(IdemState *state, List **vacuumed
 /* step.c */
 extern IdemStepReport idem_maintain_step(IdemPhaseHook enter_phase);
 extern const char *idem_step_result_name(IdemStepResult result);
-
-/* trim.c */
-extern void idem_note_misdating(void);
-extern bool idem_trim_settled(const IdemState *state);
 
 /* vacuum.c */
 extern bool idem_vacuum_is_possible(const IdemState *state);

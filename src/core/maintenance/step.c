@@ -14,6 +14,7 @@
 #include "core/record/record.h"
 #include "core/consumer/manifest.h"
 #include "core/table/owner.h"
+#include "core/optional.h"
 
 #include "access/table.h"
 #include "access/xact.h"

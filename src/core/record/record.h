@@ -13,9 +13,6 @@
 
 #include "core/history/history.h"
 
-typedef struct IdemScan IdemScan;
-typedef struct IdemUnfinished IdemUnfinished;
-
 /* find.c */
 extern IdemProbe idem_record_probe(const IdemKey *key, IdemLookup *lookup,
 								   IdemRecord *record, TransactionId *pending);
@@ -48,18 +45,5 @@ extern void idem_record_note_override(const IdemKey *key);
 /* tables.c */
 extern bool idem_records_lock(LOCKMODE lockmode, bool wait);
 extern List *idem_drained_tables(void);
-
-/* scan.c */
-extern IdemScan *idem_scan_begin(const IdemDirectory *directory, Snapshot snapshot,
-								 const int32 *consumer_id);
-extern void idem_scan_restrict(IdemScan *scan, TimestampTz first, TimestampTz last);
-extern bool idem_scan_next(IdemScan *scan, IdemRecord *record);
-extern void idem_scan_end(IdemScan *scan);
-
-/* unfinished.c */
-extern IdemUnfinished *idem_unfinished_begin(int32 consumer_id);
-extern IdemUnfinished *idem_unfinished_try_all(void);
-extern IdemRecord *idem_unfinished_next(IdemUnfinished *scan);
-extern void idem_unfinished_end(IdemUnfinished *scan);
 
 #endif							/* IDEM_RECORD_H */

@@ -12,7 +12,7 @@
  */
 #include "core/table/write_executor.h"
 #include "core/table/owner.h"
-#include "optional/table/stream_table.h"
+#include "core/optional.h"
 #include "core/table/triggers.h"
 
 #include "access/xact.h"
@@ -137,7 +137,7 @@ protected_columns(Relation table)
 		columns = bms_add_member(columns, COLUMN_BIT(IDEM_ATTEMPT));
 	}
 	if (RelationGetRelid(table) == idem_relation(IDEM_STREAM_TABLE))
-		columns = bms_add_member(columns, COLUMN_BIT(STREAM_POSITION));
+		columns = bms_add_member(columns, COLUMN_BIT(IDEM_STREAM_POSITION));
 	return columns;
 }
 

@@ -11,7 +11,7 @@
  *-------------------------------------------------------------------------
  */
 #include "core/worker/worker_internal.h"
-#include "optional/watch/watch.h"
+#include "core/worker/last_error.h"
 
 /* See end_if_starved(). */
 #define MOST_STARVED_ROUNDS 10

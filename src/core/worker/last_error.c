@@ -12,7 +12,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "optional/watch/watch_internal.h"
+#include "core/worker/last_error.h"
 #include "core/base/settings.h"
 
 #include "mb/pg_wchar.h"

@@ -27,7 +27,8 @@
  */
 #include "core/worker/worker_internal.h"
 #include "core/base/settings.h"
-#include "optional/watch/watch.h"
+#include "core/worker/last_error.h"
+#include "core/optional.h"
 
 #include "access/heapam.h"
 #include "access/table.h"

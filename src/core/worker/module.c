@@ -10,7 +10,7 @@
 #include "core/history/history.h"
 #include "core/claim/claim.h"
 #include "core/consumer/consumer.h"
-#include "optional/watch/watch.h"
+#include "core/optional.h"
 
 #include "utils/builtins.h"
 

@@ -10,7 +10,7 @@
  */
 #include "core/worker/worker_internal.h"
 #include "core/table/owner.h"
-#include "optional/watch/watch.h"
+#include "core/worker/last_error.h"
 
 #include "access/xact.h"
 #include "commands/extension.h"

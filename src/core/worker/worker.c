@@ -10,7 +10,8 @@
 #include "core/base/settings.h"
 #include "core/maintenance/maintenance.h"
 #include "core/table/owner.h"
-#include "optional/watch/watch.h"
+#include "core/worker/last_error.h"
+#include "core/optional.h"
 
 #include <limits.h>
 

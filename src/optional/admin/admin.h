@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * admin.h
- *	  The functions that span several subjects: completing, and operators' tools.
+ *	  Operators' tools, which span several subjects.
  *
  *-------------------------------------------------------------------------
  */
@@ -29,10 +29,5 @@ extern bool idem_forget_if(IdemCall *call, IdemRecord *record,
 /* forget_many.c */
 extern void idem_prevent_in_transaction_block(const char *function,
 											  FunctionCallInfo fcinfo);
-
-/* done.c */
-extern void idem_remember_delivery(void);
-extern void idem_refuse_unfinished_delivery(bool at_commit, const char *action,
-											const char *hint);
 
 #endif							/* IDEM_ADMIN_H */

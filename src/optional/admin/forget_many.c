@@ -10,6 +10,7 @@
  *-------------------------------------------------------------------------
  */
 #include "optional/admin/admin.h"
+#include "optional/record/scan.h"
 
 #include "access/htup_details.h"
 #include "catalog/pg_type.h"

@@ -6,7 +6,6 @@
  *-------------------------------------------------------------------------
  */
 #include "optional/admin/admin.h"
-#include "core/maintenance/maintenance.h"
 #include "optional/table/shared.h"
 
 #include "access/table.h"
@@ -28,7 +27,7 @@ enum
 };
 
 StaticAssertDecl(RESOLUTION_RESOLVED_AT + 1 == IDEM_RESOLUTION_RESOLVED_AT,
-				 "column number in maintenance.h");
+				 "column number in letter.h");
 
 /*
  * Set the column entry, and return the row's new length.  It is found by name,

@@ -17,6 +17,7 @@
 #include "optional/admin/admin.h"
 #include "optional/table/shared.h"
 #include "optional/watch/watch.h"
+#include "optional/record/scan.h"
 
 #include "access/table.h"
 #include "executor/spi.h"

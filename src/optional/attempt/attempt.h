@@ -9,11 +9,7 @@
 #define IDEM_ATTEMPT_H
 
 #include "core/claim/claim.h"
-
-/* finish.c */
-extern void idem_check_attempt(const int32 *attempt, const IdemRecord *record);
-extern bool idem_call_complete(IdemCall *call, const Datum *result,
-							   const int32 *attempt);
+#include "core/optional.h"
 
 /* lease.c */
 extern void idem_record_take_over(IdemRecord *record, int32 attempt,

@@ -11,6 +11,7 @@
 #include "optional/attempt/attempt.h"
 #include "core/base/tally.h"
 #include "optional/watch/watch.h"
+#include "optional/record/scan.h"
 
 #include "funcapi.h"
 

@@ -11,7 +11,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "core/claim/claim.h"
+#include "optional/batch/batch.h"
 
 #include "funcapi.h"
 #include "miscadmin.h"

@@ -10,7 +10,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "core/claim/claim.h"
+#include "optional/batch/batch.h"
 #include "core/base/settings.h"
 
 #include "catalog/namespace.h"

@@ -5,13 +5,13 @@
  *	  idem_use_citus() asked for that, and refuses claims on a cluster that
  *	  is not set up.
  *
- * schema/citus/citus.shared.sql does the work and explains it.  Triggers cannot
+ * schema/optional/citus/citus.shared.sql does the work and explains it.  Triggers cannot
  * call it as they do in the portable edition: a node that is added later gets
  * a fresh installation, which would not have them.
  *
  *-------------------------------------------------------------------------
  */
-#include "core/base/base.h"
+#include "core/optional.h"
 
 #include "catalog/namespace.h"
 #include "catalog/pg_namespace.h"

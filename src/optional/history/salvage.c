@@ -6,6 +6,7 @@
  *-------------------------------------------------------------------------
  */
 #include "core/history/state.h"
+#include "core/optional.h"
 
 #include "access/table.h"
 #include "utils/snapmgr.h"

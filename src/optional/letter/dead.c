@@ -12,8 +12,6 @@
 #include "optional/letter/letter.h"
 #include "optional/attempt/attempt.h"
 
-extern Datum idem_fingerprint_jsonb(PG_FUNCTION_ARGS);
-
 /*
  * For a caller that has stored nothing, and would acknowledge the message.
  *

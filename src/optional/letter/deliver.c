@@ -4,7 +4,7 @@
  *	  A whole consumer: idem_deliver(), idem_defer() and idem_take().
  *
  * A message that is claimed or a duplicate needs no SQL.  Whatever stores a
- * message is in schema/inbox/deliveries.shared.sql, and idem_done() in done.c.
+ * message is in schema/optional/letter/deliveries.shared.sql, and idem_done() in done.c.
  *
  * Storing a message alternates between C and PL/pgSQL, and changes the role each
  * time.  idem_defer() checks the consumer's owner as the caller, and then
@@ -16,7 +16,8 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "optional/admin/admin.h"
+#include "optional/letter/letter.h"
+#include "optional/outbox/outbox.h"
 #include "optional/table/shared.h"
 
 #include "access/xact.h"

@@ -5,7 +5,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "optional/admin/admin.h"
+#include "optional/letter/letter.h"
 
 #include "access/xact.h"
 #include "utils/memutils.h"

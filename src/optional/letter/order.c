@@ -3,12 +3,12 @@
  * order.c
  *	  Finds out whether a claim would overtake the letters of its key.
  *
- * schema/letter/keys.shared.sql has the rules.  A claim only looks into the index
+ * schema/optional/letter/keys.shared.sql has the rules.  A claim only looks into the index
  * first, so that it runs no SQL while its key has no open letter.
  *
  *-------------------------------------------------------------------------
  */
-#include "core/claim/claim.h"
+#include "optional/letter/letter.h"
 #include "optional/table/shared.h"
 
 #include "access/table.h"

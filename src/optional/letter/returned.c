@@ -8,8 +8,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "core/claim/claim.h"
-#include "core/maintenance/maintenance.h"
+#include "optional/letter/letter.h"
 #include "optional/table/shared.h"
 
 #include "access/table.h"

@@ -13,7 +13,8 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "core/maintenance/maintenance.h"
+#include "optional/letter/letter.h"
+#include "core/history/state.h"
 #include "core/consumer/manifest.h"
 
 #include "access/table.h"

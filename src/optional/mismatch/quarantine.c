@@ -11,8 +11,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "core/claim/claim.h"
-#include "core/maintenance/maintenance.h"
+#include "optional/mismatch/mismatch.h"
 
 #include "access/table.h"
 #include "access/xact.h"
@@ -42,7 +41,7 @@ enum
 };
 
 StaticAssertDecl(QUARANTINE_DISMISSED_AT + 1 == IDEM_QUARANTINE_DISMISSED_AT,
-				 "column number in maintenance.h");
+				 "column number in mismatch.h");
 
 /* Whether both fingerprints are known and differ. */
 bool

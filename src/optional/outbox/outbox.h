@@ -10,7 +10,7 @@
 
 #include "core/claim/claim.h"
 
-/* The limits of a stored or outgoing message, as in schema/base/common.shared.sql. */
+/* The limits of a stored or outgoing message, as in schema/core/base/common.shared.sql. */
 #define IDEM_MAX_BODY_BYTES (16 * 1024 * 1024)
 #define IDEM_MAX_HEADERS_BYTES (1024 * 1024)
 

@@ -8,6 +8,7 @@
 #include "optional/outbox/outbox.h"
 #include "core/base/tally.h"
 #include "optional/table/shared.h"
+#include "optional/batch/batch.h"
 
 #include "access/genam.h"
 #include "access/table.h"

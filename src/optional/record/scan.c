@@ -5,7 +5,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "core/record/record.h"
+#include "optional/record/scan.h"
 #include "core/table/old_tables.h"
 
 #include "lib/bloomfilter.h"

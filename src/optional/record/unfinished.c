@@ -5,7 +5,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "core/record/record.h"
+#include "optional/record/scan.h"
 
 #include "access/table.h"
 #include "access/xact.h"

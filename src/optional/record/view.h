@@ -8,7 +8,7 @@
 #ifndef IDEM_VIEW_H
 #define IDEM_VIEW_H
 
-#include "core/record/record.h"
+#include "optional/record/scan.h"
 
 #include "foreign/fdwapi.h"
 

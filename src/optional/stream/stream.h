@@ -12,7 +12,7 @@
 #ifndef IDEM_STREAM_H
 #define IDEM_STREAM_H
 
-#include "core/claim/claim.h"
+#include "optional/batch/batch.h"
 #include "optional/table/stream_table.h"
 
 /* Arguments of the claim functions; the first three are shared by others. */

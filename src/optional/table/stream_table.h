@@ -9,11 +9,12 @@
 #define IDEM_STREAM_TABLE_H
 
 #include "core/table/table.h"
+#include "core/optional.h"
 
 /* Columns of idem_stream, from 0. */
 enum
 {
-	STREAM_POSITION,
+	STREAM_POSITION = IDEM_STREAM_POSITION,
 	STREAM_UPDATED_AT,
 	STREAM_CONSUMER_ID,
 	STREAM_NAME,

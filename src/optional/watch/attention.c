@@ -11,7 +11,7 @@
 #include "optional/watch/watch.h"
 #include "core/base/settings.h"
 #include "core/consumer/consumer.h"
-#include "core/record/record.h"
+#include "optional/record/scan.h"
 #include "core/table/owner.h"
 
 #include "executor/spi.h"

@@ -16,6 +16,7 @@
 #include "core/base/tally.h"
 #include "core/consumer/consumer.h"
 #include "core/table/table.h"
+#include "core/worker/last_error.h"
 
 #include "access/table.h"
 #include "access/xact.h"

@@ -16,8 +16,4 @@
 extern Size idem_failing_size(void);
 extern void idem_failing_start(LWLock *lock);
 
-/* last_error.c */
-extern Size idem_last_error_size(void);
-extern void idem_last_error_start(LWLock *slots_lock);
-
 #endif							/* IDEM_WATCH_INTERNAL_H */
