@@ -87,7 +87,7 @@ sql(q{
 like(($node->psql('shop', 'SELECT idem_maintain()'))[2], qr/"audit" does not exist/, 'an unqualified name stops expiry');
 like(sql($health), qr/^warning\|(?!.*on_claim).*Trigger on_expiry on table inbox.idem_record runs with the search path pg_catalog/,
 	'idem_health() names that trigger, and not one that no step fires');
-sql(example('docs/operations/upgrading.md', 'trigger-path'));
+sql(example('docs/operations/older-versions.md', 'trigger-path'));
 unlike(sql($health), qr/on_expiry/, "the manual's step ends the suspicion");
 is(sql('BEGIN; SELECT idem_maintain(); SELECT count(*) FROM idem_inbox; ROLLBACK'), "expired\n0", 'and the failure');
 

@@ -279,7 +279,7 @@ sub test_lost_messages
 	app(q{SELECT idem_receive('received', 'orders', 'Dune')});
 	run_retry_loop();
 	my $lost = app(q{CREATE TEMP TABLE sent_ids AS SELECT unnest('{processed, parked, received, lost}'::text[]) AS id;}
-		  . example('docs/operations/upgrading.md', 'lost-messages'));
+		  . example('docs/operations/older-versions.md', 'lost-messages'));
 
 	is($lost, 'lost', 'the query of the upgrade notes finds only the lost message');
 	deliver($_) foreach qw(processed lost);

@@ -1,0 +1,4 @@
+--
+-- A hint names the page that has its statements.
+--
+-- @shared failure/causes.shared.sql
