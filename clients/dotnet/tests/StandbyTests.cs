@@ -30,6 +30,7 @@ public abstract class StandbyTests(Edition edition) : VerdictsBase(edition)
     ];
 
     readonly Guid id = Guid.NewGuid();
+    CancellationToken cancellation;
     int performed;
 
     // They run concurrently, because each takes a timeout for the message and another for its copy.
@@ -70,11 +71,12 @@ public abstract class StandbyTests(Edition edition) : VerdictsBase(edition)
     {
         await Ask($"SELECT idem_register('{ConsumerOf(entry)}')");
         await using var standby = await AbsentStandby.NameAsync(Server);
-        using var cancellation = new CancellationTokenSource();
-        var delivery = IsAcknowledgedAsync(entry, $"Command Timeout=0;Application Name={Name}", cancellation.Token);
+        using var caller = new CancellationTokenSource();
+        cancellation = caller.Token;
+        var delivery = IsAcknowledgedAsync(entry, $"Command Timeout=0;Application Name={Name}");
         await Wait.UntilAsync(async () => await Ask(
             "SELECT count(*) = 1 FROM pg_stat_activity WHERE application_name = $consumer AND wait_event = 'SyncRep'") is true);
-        await cancellation.CancelAsync();
+        await caller.CancelAsync();
         await Assert.ThrowsAnyAsync<OperationCanceledException>(() => delivery);
         Assert.True(await HasCommittedAsync(entry));
     }
@@ -86,7 +88,7 @@ public abstract class StandbyTests(Edition edition) : VerdictsBase(edition)
             SELECT consumer FROM reservation UNION SELECT consumer FROM idem_inbox UNION SELECT consumer FROM idem_attention)
         """) is true;
 
-    async Task<bool> IsAcknowledgedAsync(string entry, string settings, CancellationToken cancellation = default)
+    async Task<bool> IsAcknowledgedAsync(string entry, string settings)
     {
         var consumer = ConsumerOf(entry);
         var (claim, position) = (new Claim(id, consumer), new PositionClaim("stream", 0, consumer, null));
