@@ -46,6 +46,19 @@ def test_a_write_after_a_rollback_is_refused(driver, world, call):
     assert call("process", Message("b"), nothing).outcome == "claimed"
 
 
+@pytest.mark.parametrize("driver", ["sqlalchemy-portable"], indirect=True)
+@pytest.mark.parametrize("values, options", [([(1,), (2,)], {}), (None, {"no_parameters": True})])
+def test_a_session_refuses_every_kind_of_statement(driver, world, call, values, options):
+    async def handler(session, _message):
+        connection = session.connection()
+        connection.exec_driver_sql("ROLLBACK")
+        connection.exec_driver_sql("INSERT INTO effect VALUES (%s)" if values else WRITE, values,
+                                   options)
+        raise ConnectionError
+
+    assert (call("process", Message("a", "body"), handler).state, world.effects()) == ("parked", [])
+
+
 def test_a_task_that_waits_behind_a_rollback_is_refused(world):
     async def handler(tx, _message):
         await asyncio.gather(tx.execute("ROLLBACK"), tx.execute(WRITE))

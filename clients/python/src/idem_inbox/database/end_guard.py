@@ -18,15 +18,18 @@ class EndGuard:
     After a refusal, the work fails with TransactionEnded, whatever error the handler raises.
     """
 
-    __slots__ = ("_connection", "_has_refused", "_outer", "is_armed")
+    __slots__ = ("_connection", "_has_refused", "_is_armed", "_outer")
 
     def __init__(self, connection: Any) -> None:
         """connection is the driver's own, below any ORM."""
         self._connection = connection
-        self.is_armed = self._has_refused = False
+        self._is_armed = self._has_refused = False
+
+    def arm(self) -> None:
+        self._is_armed = True
 
     def check(self) -> None:
-        if self.is_armed and is_outside_transaction(self._connection):
+        if self._is_armed and is_outside_transaction(self._connection):
             self._has_refused = True
             raise TransactionEnded(f"{ENDED}, so its statement was refused; use a savepoint")
 
@@ -36,7 +39,7 @@ class EndGuard:
         return self
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
-        self.is_armed = False
+        self._is_armed = False
         _current.set(self._outer)
         if (self._has_refused and isinstance(error, Exception)
                 and not isinstance(error, TransactionEnded)):
@@ -46,4 +49,4 @@ class EndGuard:
 def arm_end_guard() -> None:
     """Call it before a handler. Until then, a hook's ROLLBACK is no reason to park a message."""
     if guard := _current.get():
-        guard.is_armed = True
+        guard.arm()
