@@ -128,6 +128,8 @@ def _to_delete(database: Database, cause: dict[str, str], action: str | None,
 
 def _unfinished(database: Database, consumer: str, messages: list[Row]) -> list[UUID]:
     """Those that are effects with an unfinished attempt, which a dismissal leaves out."""
+    if not messages:  # as for a monitor, who may not read the records
+        return []
     records = {row.id for row in _unknown.unfinished(
         database, [(consumer, message.record_id) for message in messages])}
     return [message.id for message in messages if message.record_id in records]
@@ -203,7 +205,7 @@ def settle() -> Response:
     settled = database.row(SETTLE_CAUSE, **cause, action=action, until=until).settled
     left_out = _unfinished(database, cause["consumer"], to_delete)
     # An inbox of version 3.0 deletes them too.
-    if database.row(STILL_STORED, ids=left_out).count < len(left_out):
+    if left_out and database.row(STILL_STORED, ids=left_out).count < len(left_out):
         raise Problem(409, "This would delete effects whose attempt is unfinished",
                       "Nothing was changed. Settle those effects first, or update the inbox.")
     # "until" leaves out newer messages, but older ones may have come to fail this way too.
