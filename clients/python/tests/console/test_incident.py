@@ -118,7 +118,7 @@ def test_a_monitor_sees_no_errors_no_bodies_and_no_buttons(browser, monitor):
         (monitor.url("/find", id="order-1001"), "Parked"),
         (monitor.url("/find", id="order-3001"), "Outgoing messages are parked"),
         (monitor.url("/find", id="order-4001"), "never finished"),
-        (monitor.url("/find", id="order-5001"), "other content"),
+        (monitor.url("/find", id="order-5001"), "Other content"),
     ]:
         browser.open(url)
         assert shows in browser.text()

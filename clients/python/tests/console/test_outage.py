@@ -88,7 +88,8 @@ def test_an_inbox_of_the_oldest_supported_version(operator, monitor):
     fail("m-", 2, "bug", retry=False)
     for role in (operator, monitor):
         assert "2 messages need a decision" in role.get("/").text
-        assert "m-2 bug" in role.get("/cause", consumer="billing", entry="letter", cause="bug").text
+        page = role.get("/cause", consumer="billing", entry="letter", cause="bug").text
+        assert ("m-2 bug parked" if role is operator else "m-2 parked") in page
     assert operator.post("/replay", replay_all(operator), consumer="billing").status == 303
     assert "2 messages replayed" in operator.get("/message", consumer="billing", id="m-1").text
     assert "Replay: 2 of 2 left" in operator.get("/causes").text
