@@ -9,7 +9,7 @@ export const pool = new pg.Pool({
   connectionTimeoutMillis: 10_000, // by default, a call waits for a free connection without end
 });
 // Without these, a lost connection ends the process.
-pool.on('error', console.error);
+pool.on('error', (error) => console.error(error.message));
 pool.on('connect', (client) => client.on('error', console.error));
 
 /** Takes the client itself, because Drizzle never returns one on which BEGIN has failed. */

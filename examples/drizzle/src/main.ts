@@ -2,7 +2,7 @@
 // the orders in a queue (queue.ts), and cancels reservations for a signed webhook (webhook.ts).
 // It works on all three forms of the inbox, and behind PgBouncer in transaction mode.
 //
-// Follow docs/start/production.md with the consumers inventory and cancellations, and run ../tables.sql. Then:
+// Follow docs/start/production.md with the consumers inventory and cancellations, run ../tables.sql, and add your books to stock. Then:
 //
 //   npm install && npm run build
 //   export DATABASE_URL=postgres://app@127.0.0.1/shop AMQP_URL=amqp://127.0.0.1 WEBHOOK_SECRET=whsec_...
