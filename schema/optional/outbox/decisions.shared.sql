@@ -178,7 +178,6 @@ BEGIN
 	-- An error would leave no way to clear the entry, other than recording the effect as done.
 	IF NOT FOUND AND starts_with(record_id COLLATE "C", 'effect:') THEN
 		RAISE WARNING 'nothing will be performed for "%"', record_id USING
-			DETAIL = 'Its attempt is cleared, but its outgoing message no longer exists.',
-			HINT = 'If the effect is still needed, perform it yourself.';
+			DETAIL = 'Its attempt is cleared, but its outgoing message no longer exists.';
 	END IF;
 END $$;
