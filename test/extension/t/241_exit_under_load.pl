@@ -11,7 +11,7 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
-use IdemExamples qw(example);
+use IdemExamples qw(example prose_of);
 use IdemMigration qw(start_server create_database as step repeats owners_copy);
 use IdemPortable;
 use IdemTest qw(bare_claims);
@@ -122,15 +122,24 @@ sub copy_back
 	my ($old, %options) = @_;
 	# The portable edition's users have no superuser.
 	my ($role, $copy) = $options{portable} ? ('migrator', owners_copy()) : ('administrator', step('copying back'));
+	my ($compared) = prose_of('docs/start/migration.md') =~ /have the UPDATE compare `(.*?)`/;
 
 	$copy =~ s/::uuid// if $options{ids};
+	$copy =~ s/WHERE \Km\."MessageId"/$compared/ if $options{cast};
 	is(as('app', q{SELECT * FROM inbox.idem_health() WHERE status = 'error'}), '', 'the check before the copy passes');
 	deploy('stopped', $everyone) if $old eq 'update';
 	foreach my $sql ($copy, $copy =~ s/inventory\.reserve-stock/billing/r)
 	{
 		$old eq 'update' ? as($role, $sql) : run_step($role, $sql);
 	}
-	deploy($old, $everyone) if $old eq 'update';
+	if ($old eq 'update')
+	{
+		is(as('app', q{
+			SELECT count(*) FROM "InboxMessages" m WHERE finished_id(m) IS NULL
+			AND ("MessageId"::uuid, "Consumer") IN (SELECT id_of(message)::uuid, consumer_of(message) FROM effect)}),
+			0, 'the copy leaves no processed message unfinished');
+		deploy($old, $everyone);
+	}
 	return;
 }
 
