@@ -7,7 +7,8 @@
     maintain.py    the job that removes old records
     test_shop.py   tests that are rolled back
 
-Install the inbox in any of its forms with the consumer inventory, and run schema.sql. Then:
+Install the inbox in any of its forms with the consumer inventory, run schema.sql, and add your
+books to the table stock. Then:
 
     pip install "sqlalchemy[asyncio]" asyncpg fastapi uvicorn httpx pytest
     export PGHOST=... PGDATABASE=... PGUSER=app WEBHOOK_SECRET=whsec_...
