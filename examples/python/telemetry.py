@@ -9,6 +9,7 @@ from idem_inbox import Call
 
 meter, tracer = metrics.get_meter("IdemInbox"), trace.get_tracer("IdemInbox")
 messages = meter.create_counter("idem_inbox.messages")
+verdicts = meter.create_counter("idem_inbox.verdicts")
 duration = meter.create_histogram("idem_inbox.process.duration", "s")
 
 
@@ -20,6 +21,8 @@ def observe(call: Call) -> Iterator[None]:
         for result in call.results:
             outcome = (result.outcome or "error").title().replace("_", "")
             messages.add(1, tags | {"idem_inbox.outcome": outcome})
+            state = {"idem_inbox.state": result.state} if result.state else {}
+            verdicts.add(1, tags | {"idem_inbox.verdict": result.verdict.title()} | state)
             if result.error:
                 span.set_status(trace.StatusCode.ERROR)
     duration.record(time.monotonic() - started, tags)

@@ -153,6 +153,9 @@ def test_the_opentelemetry_example(connection, world):
               in reader.get_metrics_data().resource_metrics[0].scope_metrics[0].metrics}
     assert {each.attributes["idem_inbox.outcome"]: each.value
             for each in points["idem_inbox.messages"]} == {"Claimed": 1, "Duplicate": 1, "Error": 1}
+    assert {(each.attributes["idem_inbox.verdict"], each.attributes.get("idem_inbox.state")):
+            each.value for each in points["idem_inbox.verdicts"]} == {
+        ("Ack", None): 2, ("Dead", "parked"): 1}
     assert [each.count for each in points["idem_inbox.process.duration"]] == [2]
 
 
