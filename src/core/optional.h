@@ -29,8 +29,9 @@ struct IdemState;
 extern void idem_stats_init(void);
 
 /*
- * watch/stats.c and watch/failing.c: when a transaction that has claimed or
- * registered ends.  These only count, and return at once without preloading.
+ * watch/stats.c and watch/failing.c: when a transaction that has claimed,
+ * registered or expired records ends.  They count, and list the ids of failing
+ * messages.  Without preloading, they return at once.
  */
 extern void idem_stats_add(Oid consumers, int32 consumer_id, const int64 *counts);
 extern void idem_stats_forget(Oid consumers, int32 consumer_id, const char *consumer);
@@ -38,13 +39,16 @@ extern void idem_failing_claim_ended(Oid consumers, const char *consumer,
 									 Datum message_id, bool committed);
 
 /*
- * watch/stats.c: in each round of the launcher, to free stale counters, and to
- * tell whether a database that it skips has an inbox.
+ * watch/stats.c: in each round of the launcher and each visit of a worker, to
+ * free stale counters, and to tell whether a skipped database has an inbox.
  */
 extern void idem_stats_prune(void);
 extern bool idem_stats_has_database(Oid database);
 
-/* watch/attention.c: after a worker's steps.  It logs unfinished attempts. */
+/*
+ * watch/attention.c: after a worker's steps.  It logs unfinished attempts.  As
+ * the owner, it marks their records, and may query idem_attention.
+ */
 extern bool idem_log_attention(void);
 
 /*
@@ -61,7 +65,8 @@ extern bool idem_content_differs(const bytea *fingerprint, const struct IdemReco
 
 /*
  * legacy/older_letters.c: at the start of each maintenance step.  It runs a
- * PL/pgSQL function as the owner, which looks for letters of versions before 1.3.
+ * PL/pgSQL function as the extension's owner, which looks for letters of
+ * versions before 1.3.
  */
 extern bool idem_protect_older_letters(void);
 
@@ -70,14 +75,15 @@ extern bool idem_trim_settled(const struct IdemState *state);
 
 /*
  * citus/citus.c: at a session's first call that may write.  Without Citus, that
- * clears the flag, and neither function is called again.
+ * clears the flag, and neither function is called again.  With Citus, both can
+ * run SECURITY DEFINER functions.
  */
 extern bool idem_may_have_citus;
 extern void idem_join_citus(void);
 extern void idem_require_citus_setup(void);
 
 /*
- * Used only after a call of an optional part.
+ * Used only with an optional argument, or after a call of an optional part.
  */
 
 /* mismatch/quarantine.c: if a copy's fingerprint differs from its record's. */
