@@ -252,7 +252,7 @@ complete_message(FunctionCallInfo fcinfo)
 	const int32 *attempt = PG_ARGISNULL(ARG_ATTEMPT) ? NULL : &number;
 	const Datum *result;
 	IdemCall	call;
-	IdemHeldClaim	claim = {0};
+	IdemHeldClaim claim = {0};
 	bool		completed;
 
 	idem_call_start(&call, "idem_complete()", fcinfo, ARG_MESSAGE_ID,

@@ -21,7 +21,8 @@
 
 typedef struct Sought
 {
-	IdemPacked	packed;			/* first, because filters return pointers to it */
+	IdemPacked	packed;			/* first, because filters return pointers to
+								 * it */
 	IdemKey		key;
 	bool		has_copy;
 } Sought;

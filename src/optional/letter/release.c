@@ -44,7 +44,7 @@ Datum
 idem_release(PG_FUNCTION_ARGS)
 {
 	IdemCall	call;
-	IdemHeldClaim	claim = {0};
+	IdemHeldClaim claim = {0};
 	const RememberedClaim *open;
 	bool		held;
 
