@@ -65,11 +65,11 @@ is(errors('extension', 'late', 'SET ROLE shop;', 'SELECT idem_auto_register(true
 is($node->safe_psql($_, 'SET ROLE app; SELECT idem_auto_register()'), /clone/ ? 'f' : 't', "$_: any role sees the choice")
   foreach qw(extension extension_clone);
 
-# Version 2.0 kept the choice in the database's settings.
+# Version 2.0 kept the choice in the database's settings.  The library refuses its idem_setup(), so this sets them.
 my %older = (
-	guarded => q{SELECT idem_setup('{c}')},
+	guarded => q{ALTER DATABASE guarded SET idem_inbox.auto_register = off},
 	spelled => q{ALTER DATABASE spelled SET idem_inbox.auto_register = 'No'},
-	unguarded => q{SELECT idem_setup('{c}', guards => false); ALTER ROLE app IN DATABASE unguarded SET idem_inbox.auto_register = off});
+	unguarded => q{ALTER ROLE app IN DATABASE unguarded SET idem_inbox.auto_register = off});
 foreach my $database (sort keys %older)
 {
 	$node->safe_psql('postgres', "CREATE DATABASE $database");
@@ -80,7 +80,7 @@ foreach my $database (sort keys %older)
 # The update writes that choice, and must not run an owner's trigger as a superuser.
 $node->safe_psql('postgres', 'CREATE ROLE deploy SUPERUSER; CREATE DATABASE demoted OWNER deploy');
 $node->safe_psql('demoted', q{
-	SET ROLE deploy; CREATE EXTENSION idem_inbox VERSION '2.0'; SELECT idem_setup('{c}');
+	SET ROLE deploy; CREATE EXTENSION idem_inbox VERSION '2.0'; ALTER DATABASE demoted SET idem_inbox.auto_register = off;
 	CREATE TABLE ran (role name);
 	CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO public.ran VALUES (current_user); RETURN NULL; END';
 	CREATE TRIGGER note AFTER INSERT ON idem_manifest FOR EACH ROW EXECUTE FUNCTION note();

@@ -107,10 +107,10 @@ foreach my $database (qw(postgres portable))
 
 	$node->safe_psql($database, q{
 		SELECT idem_grant('ops', 'operator'), idem_grant('backup', 'backup');
-		REVOKE ALL ON FUNCTION idem_receive FROM app; REVOKE ALL ON FUNCTION idem_settle FROM ops;
+		REVOKE ALL ON FUNCTION idem_receive FROM app; REVOKE ALL ON FUNCTION idem_correct FROM ops;
 		REVOKE ALL ON idem_outbox FROM backup});
 	my ($finding, $hint) = health($database, 'privileges');
-	like($finding, qr/^warning: .*app lacks idem_receive,.*backup lacks idem_outbox,.*ops lacks idem_settle,/s,
+	like($finding, qr/^warning: .*app lacks idem_receive,.*backup lacks idem_outbox,.*ops lacks idem_correct,/s,
 		"$database: each role is named with what it lacks");
 	$node->safe_psql($database, $hint);
 	like((health($database, 'privileges'))[0], qr/^ok/, 'and the hint grants it');

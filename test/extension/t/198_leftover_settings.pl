@@ -19,8 +19,11 @@ use Test::More;
 my $node = IdemTest::new_node('main', extension => 0);
 
 $node->safe_psql('postgres', 'CREATE ROLE master LOGIN CREATEDB; CREATE DATABASE shop OWNER master');
-$node->safe_psql('shop', example('docs/start/production.md', 'install') =~ s/idem_inbox SCHEMA inbox\K/ VERSION '2.0'/r);
-$node->safe_psql('shop', 'ALTER EXTENSION idem_inbox UPDATE');
+# The library refuses the idem_setup() of 2.0, which stored this setting.
+$node->safe_psql('shop', q{
+	CREATE SCHEMA inbox; CREATE EXTENSION idem_inbox SCHEMA inbox VERSION '2.0';
+	ALTER DATABASE shop SET idem_inbox.auto_register = off; ALTER EXTENSION idem_inbox UPDATE});
+$node->safe_psql('shop', example('docs/start/production.md', 'install'));
 $node->safe_psql('shop', q{BEGIN; SELECT inbox.idem_register('c'); SELECT inbox.idem_claim('m', 'c'); SELECT inbox.idem_complete('m', 'c'); COMMIT});
 {
 	local $ENV{PGOPTIONS} = '-c search_path=inbox';
