@@ -324,3 +324,57 @@ def test_a_list_of_own_keys_in_json_is_read_by_line(browser, operator):
                       'shop', 'email', '', '{"$idem_send": {"idempotency_key": "own"}}')""")
     paste(browser, operator, json.dumps({"keys": [key(1), "own"]}, indent=2))
     assert browser.text("h1") == "2 of 2 effects matched"
+
+
+def try_again(number):
+    """A redo in SQL, whose attempt ends with an unknown outcome too."""
+    record = f"effect:{key(number)}"
+    sql("SELECT idem_settle(%s::text, 'shop', 'attempt 1', 'redo')", record)
+    sql("SELECT idem_begin(%s::text, 'shop', lease => '0')", record)
+
+
+@pytest.mark.parametrize("any_record", [False, True])
+def test_a_choice_does_not_decide_a_later_attempt(browser, operator, any_record):
+    log = [f"{key(number)} status=550" for number in (1, 2, 3)]
+    interrupt(1, 3)
+    paste(browser, operator, *log)
+    leave_out(browser, "status=550")
+    try_again(2)
+    paste(browser, operator, *log, f"{key(2)} status=250")
+    if any_record:
+        browser.element("[name=any_record]").click()
+    leave_out(browser, "status=550")
+    give_period(browser)
+    browser.click("Continue…")
+    assert listed(browser) == ([], [key(1), key(3)])
+    assert browser.texts(".totals div") == ["Done 0", "Redone 2", "Still unknown 1"]
+    assert "1 effect was tried again after you left it out" in browser.text()
+    browser.click("Record 0 effects as done and redo 2")
+
+    browser.open(operator.url("/effects/review", **EMAILS))
+    assert "1 effect was tried again" in browser.text() and ticked(browser) == [key(2)]
+    tick(browser, 0)
+    browser.click("Continue…")
+    browser.click("Record 1 effect as done and redo 0")
+    assert (numbers_in("completed"), numbers_in("abandoned")) == ([2], [1, 3])
+
+
+def test_a_later_attempt_can_be_left_out_too(browser, operator):
+    interrupt(1, 4)
+    paste(browser, operator, *ROWS)
+    tick(browser, 1, 3)
+    try_again(2)  # before the ticks are sent
+    try_again(4)
+    give_period(browser)
+    browser.click("Continue…")
+    assert listed(browser) == ([key(1), key(3)], [])
+    browser.back()
+    tick(browser, 1)  # "Leave out attempt 2 as well"
+    browser.click("Continue…")
+    assert listed(browser) == ([key(1), key(3)], [key(2)])
+    browser.back()
+    leave_out(browser, "refused")
+    browser.click("Continue…")
+    assert listed(browser) == ([key(1), key(3)], [key(2), key(4)])
+    assert "tried again" not in browser.text()
+    assert operator.post("/effects/review", {"left_out": "x"}, step="ask", **EMAILS).status == 400

@@ -343,7 +343,8 @@ def test_the_needed_period_begins_with_the_oldest_effect_that_is_not_done(operat
     sql("SELECT idem_age('2 hours')")
     start = now()
     interrupt(2, 2)
-    page = last_step(operator, {"keys": key(2), "left_out": key(2), "start": start, "end": now()})
+    page = last_step(operator, {"keys": key(2), "left_out": f"1 {key(2)}", "start": start,
+                                "end": now()})
     shown = "complete from (.*? UTC)"
     assert re.search(shown, page.text)[1] == re.search(shown, paste(operator, key(2)).text)[1]
 

@@ -4,11 +4,12 @@ A provider knows nothing of other effects, so all steps concern one consumer and
 
 What the operator has entered lives in one place, the draft, and a choice belongs to an effect's
 key. Each page is made from the draft, and its form sends only changes to it. So neither an old page
-nor another log or list of effects can alter a choice.
+nor another log or list of effects can alter a choice. A choice also names the attempt that the
+operator saw, because the provider may have accepted a later one.
 """
 import json
 from collections import Counter
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -54,7 +55,8 @@ class Draft:
     """What the operator has entered."""
 
     log: str = ""
-    left_out: frozenset[str] = frozenset()  # keys, which need not be in this log
+    # The attempts by their keys, which need not be in this log.
+    left_out: dict[str, int] = field(default_factory=dict)
     start: str = ""
     end: str = ""
 
@@ -75,11 +77,17 @@ class Comparison:
         # With the keys of settled effects, a batch keeps the same records while it is settled.
         self.pasted = pasted = _pasted_keys.match(
             draft.log, by_key.keys() | _recorded(database, self.uuids))
+        # Until the operator chooses again, these are neither done nor redone.
+        self.tried_again = {key for key, attempt in draft.left_out.items()
+                            if key in by_key and key in pasted.records
+                            and attempt != by_key[key].attempt}
         # Records may contradict each other, so the effects that have several come first.
         self.matched = sorted((by_key[key] for key in pasted.records if key in by_key),
-                              key=lambda effect: len(pasted.records[effect.key]) == 1)
+                              key=lambda effect: (len(pasted.records[effect.key]) == 1,
+                                                  effect.key not in self.tried_again))
         self.done = [effect for effect in self.matched if effect.key not in draft.left_out]
-        self.others = ([effect for effect in self.matched if effect.key in draft.left_out]
+        self.others = ([effect for effect in self.matched
+                        if draft.left_out.get(effect.key) == effect.attempt]
                        + [effect for effect in self.effects if effect.key not in pasted.records])
         # If no pasted key is the consumer's, a missing key proves nothing.
         self.is_foreign = not (pasted.records or _recorded(database, pasted.other_readings()))
@@ -169,12 +177,14 @@ def _unlogged(database: Database, log: str, start: datetime, end: datetime) -> l
     return [effect for effect in completed if effect.key not in logged]
 
 
-def _containing(compared: Comparison, text: str, any_record: bool) -> set[str]:
-    """The keys to leave out. A refused call may have been followed by an accepted one."""
+def _containing(compared: Comparison, text: str, any_record: bool) -> dict[str, int]:
+    """The attempts to leave out. A refused call may have been followed by an accepted one."""
     hits = {effect.key: [record.contains(text) for record in compared.pasted.records[effect.key]]
             for effect in compared.matched}
     found = {key for key in hits if any(hits[key])}
-    keys = found if any_record else {key for key in found if all(hits[key])}
+    # If an effect was tried again, the record with the text may be that of the earlier attempt.
+    keys = {key for key in found
+            if all(hits[key]) or (any_record and key not in compared.tried_again)}
     # A notice travels in the cookie, which is small.
     quoted = f'"{text[:100]}"'
     if not found:
@@ -185,7 +195,16 @@ def _containing(compared: Comparison, text: str, any_record: bool) -> set[str]:
     if found - keys:
         flash(f"Passed over {len(found - keys):,} with {quoted} in only some records. Effects with "
               "several records come first in the list, for you to decide.", "warning")
-    return keys
+    return {effect.key: effect.attempt for effect in compared.matched if effect.key in keys}
+
+
+def _ticks(name: str) -> set[tuple[str, int]]:
+    """The keys and attempts that the form has sent under this name."""
+    try:
+        return {(key, int(attempt))
+                for attempt, key in (tick.split(" ", 1) for tick in request.form.getlist(name))}
+    except ValueError:
+        abort(400)
 
 
 def _confirmed() -> dict[str, object]:
@@ -215,9 +234,8 @@ def go_to_step() -> Response:
     if step not in ("ask", "review", "confirm"):
         abort(400)
     database, draft, form = _connect(), _draft(), request.form
-    # Only a page that has shown a tick can remove it.
-    left_out = draft.left_out.difference(form.getlist("was_left_out"))
-    left_out = left_out.union(form.getlist("left_out"))
+    # Only a page that has shown a tick can remove it. Sorting lets a key's latest attempt win.
+    left_out = dict(sorted((draft.left_out.items() - _ticks("was_left_out")) | _ticks("left_out")))
     # Whichever button was pressed, the operator sees what the text has left out.
     if text := form.get("containing", "").strip():
         left_out |= _containing(Comparison(database, draft), text, "any_record" in form)
