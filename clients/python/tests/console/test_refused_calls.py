@@ -378,3 +378,21 @@ def test_a_later_attempt_can_be_left_out_too(browser, operator):
     assert listed(browser) == ([key(1), key(3)], [key(2), key(4)])
     assert "tried again" not in browser.text()
     assert operator.post("/effects/review", {"left_out": "x"}, step="ask", **EMAILS).status == 400
+
+
+def test_all_choices_are_counted_and_can_be_cleared(browser, operator):
+    interrupt(1, 4)
+    log = [f"{key(1)} status=250 size=550", f"{key(2)} status=550", f"{key(3)} status=250"]
+    paste(browser, operator, *log, f"{key(4)} status=550")
+    for text in ("550", "status=550"):
+        leave_out(browser, text)
+    assert "Left out in all: 3 of 4" in browser.text()
+
+    paste(browser, operator, *log)
+    tick(browser, 2)
+    assert "Left out in all: 3 of 3" in browser.text()
+    browser.click("Clear all choices")
+    assert browser.text(".notice").startswith("Cleared all choices.")
+    assert "Left out in all: 0 of 3" in browser.text()
+    paste(browser, operator, *log, f"{key(4)} status=550")
+    assert ticked(browser) == []

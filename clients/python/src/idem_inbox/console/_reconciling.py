@@ -236,6 +236,10 @@ def go_to_step() -> Response:
     database, draft, form = _connect(), _draft(), request.form
     # Only a page that has shown a tick can remove it. Sorting lets a key's latest attempt win.
     left_out = dict(sorted((draft.left_out.items() - _ticks("was_left_out")) | _ticks("left_out")))
+    if "clear" in form:
+        left_out = {}
+        flash("Cleared all choices. An effect that matches will be recorded as done unless you "
+              "leave it out again.", "warning")
     # Whichever button was pressed, the operator sees what the text has left out.
     if text := form.get("containing", "").strip():
         left_out |= _containing(Comparison(database, draft), text, "any_record" in form)
