@@ -4,7 +4,7 @@ import re
 from urllib.parse import parse_qsl, urlsplit
 
 from consoles import sql
-from test_unknown_effects import interrupt
+from test_unknown_effects import interrupt, key
 
 ERRORS = "Timeout|NOT_FOUND|LookupError|ValueError|reused|no such plan|refused|None|no error text"
 
@@ -45,3 +45,12 @@ def test_a_monitor_sees_outgoing_messages_that_have_no_error(monitor):
     assert "10 outgoing messages are stuck" in monitor.get("/").text
     listed = re.findall(r"(\S+) No process has taken", monitor.get("/causes").text)
     assert listed == ["new", "taken"]
+
+
+def test_a_monitor_is_not_told_that_a_hidden_failure_does_not_exist(monitor):
+    interrupt(1, 1)
+    page = monitor.get("/find", id="email-1")
+    assert page.status == 404 and "No message has" not in page.text
+    assert "may still exist" in page.text and "search for its idempotency key" in page.text
+    assert key(1) in monitor.get("/causes").text
+    assert monitor.get("/find", id=key(1)).status == 302
