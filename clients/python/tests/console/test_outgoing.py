@@ -199,6 +199,21 @@ def test_dismissing_a_cause_leaves_out_unfinished_effects(browser, operator):
     assert browser.texts("#unknown .copyable") == ["1"]
 
 
+def test_a_dismissal_samples_only_what_it_deletes(browser, operator):
+    def sample(action):
+        browser.open(operator.url("/cause", consumer="news", entry="unsent", cause="no answer",
+                                  action=action))
+        return sorted(browser.texts(".sample td:nth-child(2)"))
+
+    send_emails(2, keyed=True)
+    sql("SELECT idem_begin('effect:1', 'news', lease => '0')")
+    refuse("no answer\nspared", 1)
+    assert sample("dismiss") == [] and "Check that these errors" not in browser.text()
+    refuse("no answer\ndeleted", 2)
+    assert sample("dismiss") == ["no answer deleted"]
+    assert sample("replay") == ["no answer deleted", "no answer spared"]
+
+
 def test_a_dismissal_promises_nothing_about_what_it_leaves_out(operator):
     def page():
         return operator.get("/cause", consumer="news", entry="unsent", cause="no answer",

@@ -47,6 +47,7 @@ OUTGOING_MESSAGES = """
     FROM idem_outbox JOIN idem_consumer USING (consumer_id)
     WHERE name = %(consumer)s AND coalesce(cause, idem_cause(error)) = %(cause)s"""
 
+NOT_LEFT_OUT = " AND id <> ALL (%(left_out)s::uuid[])"
 OLDEST_FIRST = f" ORDER BY since, message_id {ONE_PAGE}"
 
 # Candidates for a sample. Errors of every state and length get their turn, so that a rare one is
@@ -176,11 +177,13 @@ def show() -> str:
     action = request.args.get("action")
     asks = (action in ("replay", "dismiss") and cause.cause is not None
             and database.may_call("idem_settle_cause", cause.consumer))
-    candidates = database.rows(CANDIDATES.format(messages=query), **key) if asks else []
     to_delete = _to_delete(database, key, action, cause.last_at) if asks else []
+    left_out = _unfinished(database, cause.consumer, to_delete)
+    sampled = CANDIDATES.format(messages=query + NOT_LEFT_OUT if left_out else query)
+    candidates = database.rows(sampled, **key, left_out=left_out) if asks else []
     return render_template("cause.html", cause=cause, key=key, messages=messages, action=action,
                            asks=asks, sample=varied(candidates), unknown=unknown,
-                           left_out=len(_unfinished(database, cause.consumer, to_delete)),
+                           left_out=len(left_out),
                            waiting=waiting_by_cause(database, cause.consumer), **paging())
 
 
