@@ -1,4 +1,4 @@
 --
 -- A redelivered mismatch does not write its body again.
 --
--- @shared letter/states.shared.sql
+-- @shared mismatch/keeping.shared.sql

@@ -58,9 +58,7 @@ is( $sessions{update}->query_safe(qq{
 		SELECT string_agg(DISTINCT relname, ' ' ORDER BY relname) FROM pg_locks JOIN pg_class ON oid = relation
 		WHERE pid = pg_backend_pid() AND relname ~ 'idem_'
 		  AND mode NOT IN ('AccessShareLock', 'RowExclusiveLock', 'ShareUpdateExclusiveLock')}),
-	'_idem_failing_consumers _idem_senders idem_attention idem_backlog idem_causes idem_dead_letters idem_dismissals '
-	  . 'idem_failing_consumers idem_inbox idem_keyed_letters idem_lines idem_ordering_keys',
-	'the update runs beside open transactions');
+	'idem_attention', 'the update runs beside open transactions');
 is( sql(q{
 		SELECT idem_defer('meanwhile', 'c', 'x'), idem_deliver('also', 'new consumer', 'x'), idem_done(),
 			   idem_claim('too', 'c'), idem_complete('too', 'c'),
@@ -75,8 +73,7 @@ is(sql('TABLE old_functions EXCEPT TABLE functions'), '', 'every public function
 $_->quit foreach values %sessions;
 
 # While the update waits for a report, it holds nothing, so that report and a claim go on.
-foreach my $order ([ 'SELECT FROM idem_causes', 'SELECT FROM idem_inbox' ], [ 'SELECT FROM idem_inbox', 'SELECT FROM idem_attention' ],
-	[ 'ANALYZE idem_manifest', 'SELECT FROM idem_backlog' ])
+foreach my $order ([ 'SELECT FROM idem_attention', 'ANALYZE idem_manifest' ], [ 'ANALYZE idem_manifest', 'SELECT FROM idem_attention' ])
 {
 	my ($first, $second) = @$order;
 
@@ -92,15 +89,6 @@ foreach my $order ([ 'SELECT FROM idem_causes', 'SELECT FROM idem_inbox' ], [ 'S
 		$release, 'and the update follows the report');
 	$_->quit foreach $report, $updater;
 }
-
-# The library keeps the version for each session.
-install();
-my $earlier = $node->background_psql('postgres', on_error_stop => 0);
-$earlier->query_safe(q{SELECT idem_register('c'); SELECT idem_seen('m', 'c')});
-sql($update);
-is($earlier->query(qq{CALL idem_forget_many('c', '-infinity', message_ids => NULL);\n\\echo :SQLSTATE}),
-	'22004', 'a session from before the update refuses NULL as the ids too');
-$earlier->quit;
 
 $node->stop;
 done_testing();
