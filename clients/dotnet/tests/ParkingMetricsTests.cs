@@ -60,7 +60,7 @@ public abstract class ParkingMetricsTests(Edition edition) : RunnerBase(edition)
     public async Task Only_a_parked_outgoing_message_is_counted_as_such()
     {
         using var listener = Listen("idem_inbox.outbox.parked");
-        var runner = Runner((work, _) => work.Outbox.SendTextAsync(work.Message.Id, ""), options => options.Publisher =
+        var runner = Runner((work, token) => work.Outbox.SendTextAsync(work.Message.Id, "", cancellation: token), options => options.Publisher =
             (message, _) => throw (message.Destination == "invalid" ? new InvalidMessageException() : new IOException()));
         await runner.HandleAsync(new("failing", []));
         await runner.HandleAsync(new("invalid", []));
