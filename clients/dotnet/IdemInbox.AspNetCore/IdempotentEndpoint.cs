@@ -200,7 +200,7 @@ internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerCo
     private static partial void LogTooLarge(ILogger log, string consumer);
 
     [LoggerMessage(LogLevel.Warning, "{Consumer} left changes to {Entities} that were not saved; " +
-        "to keep them, call SaveChanges() or set IdempotencyKeyOptions.UnsavedChanges to Save")]
+        "call SaveChanges() to keep them, or query with AsNoTracking() if they only shape the response")]
     private static partial void LogUnsaved(ILogger log, string consumer, string entities);
 
     [LoggerMessage(LogLevel.Warning, "A message of {Consumer} was not published, and waits for that consumer's sweeper")]
