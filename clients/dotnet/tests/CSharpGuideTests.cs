@@ -83,7 +83,7 @@ public abstract class CSharpGuideTests(Edition edition) : OutageBase(edition)
         await using var scope = services.CreateAsyncScope();
         var refusal = await Assert.ThrowsAsync<InvalidOperationException>(
             () => ReserveAsync(scope.ServiceProvider.GetRequiredService<Shop>(), 1));
-        Assert.Contains("not from a pool", refusal.Message);
+        Assert.Contains("AddDbContext()", refusal.Message);
         await using var shop = new Shop(services.GetRequiredService<DbContextOptions<Shop>>());
         Assert.Equal((true, "1"), (await ReserveAsync(shop, 1), await Orders()));
     }
