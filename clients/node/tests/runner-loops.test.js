@@ -21,7 +21,7 @@ testEditions('start() waits until a claim would work, and leaves no trace', asyn
   const adapter = fromPool(newPool(database, { user: consumer, maxUses: 1 }));
   const started = runner(nothing, {}, adapter).start();
   for (const [cause, remedy] of [
-    [/permission denied .*idem_grant/, "SELECT idem_grant($consumer, 'consumer')"],
+    [/permission denied\. Call idem_grant/, "SELECT idem_grant($consumer, 'consumer')"],
     [/read-only/, `ALTER ROLE ${role} RESET default_transaction_read_only`],
     [/is not registered/,
       `SELECT idem_register($consumer, owner => '${SUPERUSER}'); ${autoRegister('on')}`],
