@@ -204,7 +204,12 @@ idem_is_reopened(PG_FUNCTION_ARGS)
 				   (record.isnull[IDEM_COMPLETED_AT] || IDEM_IS_ABANDONED(&record)));
 }
 
-/* _idem_is_unfinished(consumer_id int, message_id text) → bool */
+/*
+ * _idem_is_unfinished(consumer_id int, message_id text) → bool
+ *
+ * It waits for nobody, because its caller has locked the effect's message.  A
+ * runner that is beginning an attempt locks that next, and so finds it gone.
+ */
 PG_FUNCTION_INFO_V1(idem_is_unfinished);
 Datum
 idem_is_unfinished(PG_FUNCTION_ARGS)
@@ -212,7 +217,7 @@ idem_is_unfinished(PG_FUNCTION_ARGS)
 	IdemKey		key = key_arg(fcinfo);
 	IdemRecord	record;
 
-	PG_RETURN_BOOL(idem_find_any_record(&key, &record) && record.isnull[IDEM_COMPLETED_AT]);
+	PG_RETURN_BOOL(idem_record_find(&key, &record) && record.isnull[IDEM_COMPLETED_AT]);
 }
 
 /* Store a marked record that lets the next copy be claimed. */

@@ -45,3 +45,6 @@ permutation lease begin pause sent_a renew_b commit lease
 # A dismissal that has waited for an effect's message sees the attempt that has begun meanwhile.
 permutation park_a begin attempt_a lock_a dismiss_cause commit
 permutation park_a begin attempt_a lock_a skip commit
+
+# A runner locks the record first, so a dismissal that has the message must not wait for that.
+permutation park_a begin attempt_a dismiss_cause lock_a commit
