@@ -16,7 +16,7 @@ def pretend_version(world: World, version: str) -> None:
                   f" RETURN '{version}.0'")
 
 
-@scenario(only=RUNNERS, quick=True, any_runtime=True)
+@scenario(since="3.1", only=RUNNERS, quick=True, any_runtime=True)
 def test_an_inbox_before_the_last_release_is_refused(world: World) -> None:
     """The version comes first, so it needs no grant."""
     world.sql('REVOKE ALL ON ALL FUNCTIONS IN SCHEMA "In box" FROM app')
