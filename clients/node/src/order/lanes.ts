@@ -6,6 +6,10 @@ export class Lanes {
   /** Settles when the last job of each key has left its lane. */
   private readonly tails = new Map<string, Promise<void>>();
 
+  isEmpty(key: string): boolean {
+    return !this.tails.has(key);
+  }
+
   /** Waits for the jobs that are in the lane now. */
   async whenEmpty(key: string): Promise<void> {
     await this.tails.get(key);

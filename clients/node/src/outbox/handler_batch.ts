@@ -18,6 +18,7 @@ export class HandlerBatch<Tx> {
   private readonly lost = new Set<Unsent>();
   /** Confirmed, but not yet deleted. */
   private readonly confirmed: string[] = [];
+  private isLeased = false;
 
   private constructor(private readonly db: Database<Tx>, rows: Unsent[], private renewAt: number) {
     this.left = new Set(rows);
@@ -42,6 +43,12 @@ export class HandlerBatch<Tx> {
   holdOf(row: Unsent): Hold {
     const attempt = this.left.size > SHORT_LIST ? handlersTry(row) : { id: row.id, try: NO_TRY };
     return { ...attempt, leaseMs: LEFT_TO_HANDLER_MS, claim: row.key };
+  }
+
+  /** Only a lease tells whether it has failed before. */
+  async isUntried(row: Unsent): Promise<boolean> {
+    if (!this.isLeased) await this.renew();
+    return !this.lost.has(row);
   }
 
   confirm(row: Unsent): void {
@@ -86,14 +93,18 @@ export class HandlerBatch<Tx> {
   }
 
   private async renewIfDue(): Promise<void> {
+    if (performance.now() >= this.renewAt) await this.renew();
+  }
+
+  private async renew(): Promise<void> {
     const { db } = this;
     const askedAt = performance.now();
-    if (askedAt < this.renewAt) return;
     const rows = [...this.left];
     const kept = await db.rows<{ id: string }>(
       db.sql.unsentRenew, db.consumer, ...idsAndTries(rows.map(handlersTry)), interval(LEASE_MS));
     const keptIds = new Set(kept.map(({ id }) => id));
     for (const row of rows) if (!keptIds.has(row.id)) this.lost.add(row);
     this.renewAt = askedAt + RENEW_EVERY_MS;
+    this.isLeased = true;
   }
 }

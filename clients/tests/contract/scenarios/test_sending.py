@@ -71,6 +71,25 @@ def test_racing_copies_publish_each_message_once(world):
     expect((bodies(runner), world.backlog("unsent")), ([b"first", b"second"], 0))
 
 
+@scenario(quick=True, any_edition=True, since="3.1")
+def test_a_duplicate_leaves_a_failed_message_to_the_dispatcher(world):
+    """The retry could fall due while the duplicate is publishing, and then run beside it."""
+    def publish(_outgoing):
+        calls.append(len(calls) + 1)
+        if calls == [1]:
+            raise Raise()
+
+    calls = []
+    world.sql("SELECT idem_set_schedule('orders', '1 hour', '1 hour')")
+    runner = world.start(send_id, publish=publish, publish_timeout=600)
+    runner.handle("a").wait()
+    runner.handle("a").wait()
+    expect((calls, world.backlog("unsent")), ([1], 1))
+    world.age("2 hours")
+    eventually(lambda: world.backlog("unsent"), 0)
+    expect(calls, [1, 2])
+
+
 @scenario(quick=True)
 def test_a_publish_that_fails_or_hangs_is_left_to_the_sweeper(world):
     def publish(outgoing):
