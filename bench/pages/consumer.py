@@ -1,20 +1,29 @@
 """consumer.py LIBRARY URL...: the Python side of measure.py. The module printed is the page's."""
 import asyncio
+import os
 import sys
 from collections.abc import Awaitable, Callable
-from typing import Any
 from urllib.parse import urlsplit
 
 import printed
 import psycopg
 
-CONSUMER = "inventory"
+CONSUMER = os.environ["CONSUMER"]
 CLAIM = "INSERT INTO tuned_inbox VALUES (CAST(%s AS uuid), now(), 1) ON CONFLICT DO NOTHING"
 WORK = "INSERT INTO shipment VALUES (%s)"
+CHECK = "SELECT 1"
 
 Deliver = Callable[[list[str]], None]
 
 library, *urls = sys.argv[1:]
+
+
+def has_table(url: str) -> bool:
+    return url.endswith(("/tuned", "/checked"))
+
+
+def checks(url: str) -> bool:
+    return url.endswith("/checked")
 
 
 def choose(url: str, with_inbox: Callable[[str], object],
@@ -23,7 +32,7 @@ def choose(url: str, with_inbox: Callable[[str], object],
         for message in ids:
             handle(message)
 
-    handle = with_table if url.endswith("/tuned") else with_inbox
+    handle = with_table if has_table(url) else with_inbox
     return deliver
 
 
@@ -34,20 +43,22 @@ def choose_async(url: str, loop: asyncio.AbstractEventLoop,
         for message in ids:
             await handle(message)
 
-    handle = with_table if url.endswith("/tuned") else with_inbox
+    handle = with_table if has_table(url) else with_inbox
     return lambda ids: loop.run_until_complete(deliver(ids))
 
 
 def on_psycopg(url: str) -> Deliver:
-    db = psycopg.connect(url, autocommit=True, prepare_threshold=None)
+    db = psycopg.connect(url, autocommit=not has_table(url), prepare_threshold=None)
 
     def with_inbox(message: str) -> None:
         printed.once(db, message, CONSUMER, lambda tx: tx.execute(WORK, [message]))
 
     def with_table(message: str) -> None:
-        with db.transaction():
-            if db.execute(CLAIM, [message]).rowcount:
-                db.execute(WORK, [message])
+        if db.execute(CLAIM, [message]).rowcount:
+            db.execute(WORK, [message])
+            if checks(url):
+                db.execute(f"{CHECK}; COMMIT")
+        db.commit()  # sends nothing outside a transaction
 
     return choose(url, with_inbox, with_table)
 
@@ -55,15 +66,17 @@ def on_psycopg(url: str) -> Deliver:
 def on_asyncio(url: str) -> Deliver:
     loop = asyncio.new_event_loop()
     db = loop.run_until_complete(
-        psycopg.AsyncConnection.connect(url, autocommit=True, prepare_threshold=None))
+        psycopg.AsyncConnection.connect(url, autocommit=not has_table(url), prepare_threshold=None))
 
     async def with_inbox(message: str) -> None:
         await printed.once_async(db, message, CONSUMER, lambda tx: tx.execute(WORK, [message]))
 
     async def with_table(message: str) -> None:
-        async with db.transaction():
-            if (await db.execute(CLAIM, [message])).rowcount:
-                await db.execute(WORK, [message])
+        if (await db.execute(CLAIM, [message])).rowcount:
+            await db.execute(WORK, [message])
+            if checks(url):
+                await db.execute(f"{CHECK}; COMMIT")
+        await db.commit()
 
     return choose_async(url, loop, with_inbox, with_table)
 
@@ -80,18 +93,20 @@ def on_django(url: str) -> Deliver:
             for alias, parts in zip(urls, map(urlsplit, urls), strict=True)})
         django.setup()
 
-    def execute(statement: str, message: str) -> Any:
+    def work(message: str) -> None:
         with connections[url].cursor() as cursor:
-            cursor.execute(statement, [message])
-            return cursor.rowcount
+            cursor.execute(WORK, [message])
 
     def with_inbox(message: str) -> None:
-        printed.once(message, CONSUMER, lambda: execute(WORK, message), using=url)
+        printed.once(message, CONSUMER, lambda: work(message), using=url)
 
     def with_table(message: str) -> None:
-        with transaction.atomic(url):
-            if execute(CLAIM, message):
-                execute(WORK, message)
+        with transaction.atomic(url), connections[url].cursor() as cursor:
+            cursor.execute(CLAIM, [message])
+            if cursor.rowcount:
+                work(message)
+                if checks(url):
+                    cursor.execute(CHECK)
 
     return choose(url, with_inbox, with_table)
 
@@ -111,6 +126,8 @@ def on_sqlalchemy(url: str) -> Deliver:
         with sessions.begin() as session:
             if session.execute(text(claim), {"id": message}).rowcount:
                 session.execute(text(work), {"id": message})
+                if checks(url):
+                    session.execute(text(CHECK))
 
     return choose(url, with_inbox, with_table)
 
@@ -131,6 +148,8 @@ def on_async_sqlalchemy(url: str) -> Deliver:
         async with sessions.begin() as session:
             if (await session.execute(text(claim), {"id": message})).rowcount:
                 await session.execute(text(work), {"id": message})
+                if checks(url):
+                    await session.execute(text(CHECK))
 
     return choose_async(url, asyncio.new_event_loop(), with_inbox, with_table)
 

@@ -4,6 +4,7 @@
 require 'active_record'
 require 'printed'
 
+CONSUMER = ENV.fetch('CONSUMER')
 CLAIM = 'INSERT INTO tuned_inbox VALUES ($1::uuid, now(), 1) ON CONFLICT DO NOTHING'
 WORK = 'INSERT INTO shipment VALUES ($1)'
 
@@ -12,15 +13,25 @@ def execute(statement, id)
   ActiveRecord::Base.connection.exec_update(statement, 'SQL', [id])
 end
 
-with_inbox = ->(id) { Inbox.once(id, 'inventory') { execute(WORK, id) } }
-with_table = ->(id) { ActiveRecord::Base.transaction { execute(WORK, id) if execute(CLAIM, id) == 1 } }
+def with_table(id, checks:)
+  ActiveRecord::Base.transaction do
+    next unless execute(CLAIM, id) == 1
+
+    execute(WORK, id)
+    ActiveRecord::Base.connection.exec_query('SELECT 1') if checks
+  end
+end
+
+handles = Hash.new(->(id) { Inbox.once(id, CONSUMER) { execute(WORK, id) } })
+handles['tuned'] = ->(id) { with_table(id, checks: false) }
+handles['checked'] = ->(id) { with_table(id, checks: true) }
 
 # The page's code uses ActiveRecord::Base, so each database gets a connection handler of its own.
 targets = ARGV.drop(1).map do |url|
   handler = ActiveRecord::Base.connection_handler = ActiveRecord::ConnectionAdapters::ConnectionHandler.new
   ActiveRecord::Base.establish_connection(url)
   ActiveRecord::Base.connection # The thread keeps it, because each checkout would take a round trip.
-  [handler, url.end_with?('/tuned') ? with_table : with_inbox]
+  [handler, handles[File.basename(url)]]
 end
 
 $stdout.sync = true

@@ -1,34 +1,32 @@
-"""measure.py ROUNDS PROGRAM...: prints the ratios of each round for ../pages.sh.
+"""measure.py ROUNDS SECONDS PROGRAM...: prints the figures of each round for ../pages.sh.
 
 The program gets a URL for each side on each network. It then reads lines with the number of a URL
 and message ids, delivers those messages one after another, and answers "done". Its work inserts the
-id into the table shipment.
+id into the table shipment. A URL's database is named after its side.
 
-In a round, each side gets a slice of new messages, and then the same ones again. The rounds go
-through every order of the sides. All sides share one process, so that its compiler and heap treat
-them alike.
+In a round, each side gets a slice of new messages, and then the same ones again. The order of the
+sides is random. All sides share one process, so that its compiler and heap treat them alike.
+The rounds end early after SECONDS. Before them, a third as many let the runtimes compile.
 """
 import os
+import random
 import subprocess
 import sys
 import time
-from collections import Counter, defaultdict
+from collections import Counter
+from collections.abc import Iterator
 from contextlib import closing
-from itertools import permutations
+from itertools import product
 from uuid import uuid4
 
 import psycopg
 from network import Network
 
-EDITIONS = ["extension", "portable"]
-SIDES = [*EDITIONS, "tuned"]
-ORDERS = list(permutations(SIDES))
+FORMS = ["extension", "portable", "starter"]
+TABLES = ["tuned", "checked"]
+SIDES = FORMS + TABLES
 KINDS = ["new", "duplicate"]
-DELAY = 0.001
-# A slice lasts some tens of milliseconds.
-SLICE = {"loopback": 50, "delayed": 10}
-# The runtimes compile their code on loopback. After that, only the new sessions need to warm up.
-WARM_UP_ROUNDS = {"loopback": 15, "delayed": 2}
+SLICE = 50  # It lasts some tens of milliseconds.
 
 
 class Consumer:
@@ -38,7 +36,12 @@ class Consumer:
                 for network, side in self._targets]
         self._process = subprocess.Popen(
             [*program, *urls], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
-        self.delivered: dict[str, set[str]] = defaultdict(set)
+        self.messages: list[str] = []
+
+    def new_messages(self, count: int) -> list[str]:
+        """Every side must then get them."""
+        self.messages += (ids := [str(uuid4()) for _ in range(count)])
+        return ids
 
     def deliver(self, network: str, side: str, ids: list[str]) -> float:
         """Returns the seconds that it took."""
@@ -50,62 +53,70 @@ class Consumer:
         seconds = time.perf_counter() - began
         if answer != b"done\n":
             sys.exit(f"the consumer has failed on the database {side}")
-        self.delivered[side].update(ids)
         return seconds
 
     def close(self) -> None:
         self._process.communicate()
 
 
-def play_round(consumer: Consumer, network: str, number: int) -> dict[tuple[str, str], float]:
-    """Returns the seconds for each side and kind."""
-    ids = [str(uuid4()) for _ in range(SLICE[network])]
-    sides = ORDERS[number % len(ORDERS)]
-    return {(side, kind): consumer.deliver(network, side, ids) for kind in KINDS for side in sides}
+def play(consumer: Consumer, rounds: int, limit: float) -> Iterator[dict[tuple[str, str], float]]:
+    """Yields each round's seconds for each kind and side."""
+    end = time.monotonic() + limit
+    for _ in range(rounds):
+        ids = consumer.new_messages(SLICE)
+        yield {(kind, side): consumer.deliver("loopback", side, ids)
+               for kind in KINDS for side in random.sample(SIDES, len(SIDES))}
+        if time.monotonic() > end:
+            return
 
 
-def print_ratios(consumer: Consumer, network: str, rounds: int) -> None:
-    for number in range(min(rounds, WARM_UP_ROUNDS[network])):
-        play_round(consumer, network, number)
-    for number in range(rounds):
-        seconds = play_round(consumer, network, number)
-        for edition in EDITIONS:
-            for kind in KINDS:
-                print(network, edition, kind, seconds["tuned", kind] / seconds[edition, kind])
+def print_ratios(consumer: Consumer, rounds: int, limit: float) -> None:
+    list(play(consumer, rounds // 3, limit / 3))
+    for seconds in play(consumer, rounds, limit):
+        print("rate tuned", SLICE / seconds["new", "tuned"])
+        for kind, form, table in product(KINDS, FORMS, TABLES):
+            print(kind, f"{form}/{table}", seconds[kind, table] / seconds[kind, form])
 
 
 def print_round_trips(consumer: Consumer, proxy: Network) -> None:
-    ids = [str(uuid4()) for _ in range(SLICE["delayed"])]
+    warm_up, ids = consumer.new_messages(20), consumer.new_messages(10)
     for side in SIDES:
-        counts = []
-        for _ in KINDS:
-            before = sum(link.round_trips for link in proxy.links)
-            consumer.deliver("delayed", side, ids)
-            counts.append((sum(link.round_trips for link in proxy.links) - before) / len(ids))
-        print("round-trips", side, ", ".join(f"{count:g}" for count in counts))
+        consumer.deliver("proxy", side, warm_up)
+        before = sum(link.round_trips for link in proxy.links)
+        consumer.deliver("proxy", side, ids)
+        count = sum(link.round_trips for link in proxy.links) - before
+        print("round-trips", side, f"{count / len(ids):g}")
 
 
-def check_work(side: str, delivered: set[str]) -> None:
-    """Each message must have committed one row. This empties the table for the next library."""
+def redeliver_old(consumer: Consumer) -> None:
+    """The work must not run for these, which shows that each side searches its fill."""
+    with psycopg.connect(dbname="tuned") as db:
+        ids = [message for (message,) in db.execute(
+            "SELECT id::text FROM tuned_inbox ORDER BY id LIMIT 10")]
+    for side in SIDES:
+        consumer.deliver("loopback", side, ids)
+
+
+def check_work(side: str, messages: list[str]) -> None:
+    """Each new message must have committed one row. This empties the table for the next library."""
     with psycopg.connect(dbname=side) as db:
         rows = Counter(message for (message,) in db.execute("SELECT message FROM shipment"))
         db.execute("TRUNCATE shipment")
-    if rows != Counter(delivered):
-        sys.exit(f"{len(delivered)} messages have left {rows.total()} rows in the database {side}")
+    if rows != Counter(messages):
+        sys.exit(f"{len(messages)} messages have left {rows.total()} rows in the database {side}")
 
 
 def main() -> None:
-    rounds, program = int(sys.argv[1]), sys.argv[2:]
+    rounds, limit, program = int(sys.argv[1]), float(sys.argv[2]), sys.argv[3:]
     port = int(os.environ["PGPORT"])
     with closing(Network(f"{os.environ['PGHOST']}/.s.PGSQL.{port}")) as proxy:
-        proxy.latency = DELAY
-        ports = {"loopback": port, "delayed": proxy.port}
-        with closing(Consumer(program, ports)) as consumer:
-            for network in ports:
-                print_ratios(consumer, network, rounds)
+        proxy.latency = 0.001  # or an early answer would split a request that is sent in pieces
+        with closing(Consumer(program, {"loopback": port, "proxy": proxy.port})) as consumer:
+            redeliver_old(consumer)
+            print_ratios(consumer, rounds, limit)
             print_round_trips(consumer, proxy)
     for side in SIDES:
-        check_work(side, consumer.delivered[side])
+        check_work(side, consumer.messages)
 
 
 if __name__ == "__main__":
