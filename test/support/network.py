@@ -126,6 +126,11 @@ class Network:
     def sessions(self):
         return [link for link in self.links if link.is_session]
 
+    def cancelled_pids(self):
+        """Returns the server processes for which a request to cancel a query has passed."""
+        return {int.from_bytes(link.recent_bytes[8:12], "big") for link in self.links
+                if link.recent_bytes[4:8] == CANCEL_REQUEST}
+
     def most_sessions(self):
         """Returns the largest number that have been open at once."""
         spans = [(link.opened_at, link.closed_at or math.inf)

@@ -26,7 +26,11 @@ def start_with_spares(world, **options):
 
 
 def expect_abandoned_sessions_to_end(world, slots):
-    """Idle sessions are not counted, because psycopg_pool keeps the size that it has grown to."""
+    """Idle sessions are not counted, because psycopg_pool keeps the size that it has grown to.
+
+    A session ignores a cancel request until it has read its COMMIT. On a busy machine, the time
+    limit can fall just before that, and the session then stays until the standby is back.
+    """
     committing = set()
 
     def find_commits():
@@ -34,7 +38,9 @@ def expect_abandoned_sessions_to_end(world, slots):
         return committing
 
     wait_until(find_commits, "a commit waits for the standby")
-    eventually(lambda: committing.intersection(world.backends()), set())
+    eventually(lambda: committing.intersection(world.backends()) - world.network.cancelled_pids(),
+               set())
+    wait_until(lambda: find_commits() - set(world.backends()), "a waiting session ends")
     wait_until(lambda: len(world.backends("state <> 'idle'")) <= slots + 1,
                "no more sessions are busy than the slots allow")
 
