@@ -1,7 +1,7 @@
 // The messages that the runner has not processed yet. Storing one is safe to repeat.
 
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Database } from '../database/database.js';
+import { Database } from '../database/database.js';
 import { type Installation, checkInbox } from '../database/installation.js';
 import { commitRecord, storeAsSubstitute, storeIfNew } from '../database/parking.js';
 import { awaitStandbyAtCommit } from '../database/standby.js';
@@ -56,10 +56,14 @@ function repeatedOnce<T>(store: () => Promise<T>): Promise<T> {
 }
 
 export class LetterStore<Tx> {
+  private readonly frequent: Database<Tx>;
+
   constructor(
     private readonly db: Database<Tx>, private readonly transactions: Transactions<Tx>,
     private readonly installation: Installation, private readonly awaitsStandby: boolean,
-  ) {}
+  ) {
+    this.frequent = new Database(transactions.frequent, db.consumer, db.options);
+  }
 
   /** Throws unless the inbox takes messages. */
   check(): Promise<void> {
@@ -132,9 +136,15 @@ export class LetterStore<Tx> {
     return 'parked';
   }
 
-  /** Leases due letters, of which at most maxSuspects may have killed a process. */
-  take(howMany: number, maxSuspects: number, leaseMs = this.transactions.limits.leaseMs): Promise<Taken[]> {
-    const { db } = this;
+  /**
+   * Leases due letters, of which at most maxSuspects may have killed a process. A frequent take is
+   * prepared, and leaves it to the others to read the server's settings for the claims.
+   */
+  take(
+    howMany: number, maxSuspects: number,
+    { leaseMs = this.transactions.limits.leaseMs, isFrequent }: { leaseMs: number | undefined; isFrequent: boolean },
+  ): Promise<Taken[]> {
+    const db = isFrequent ? this.frequent : this.db;
     return db.rows(db.sql.retryTake, db.consumer, howMany, interval(leaseMs), maxSuspects);
   }
 

@@ -11,7 +11,7 @@ import { isValidName, textOfId } from '../messages/values.js';
 import { unsampled } from '../messages/tracing.js';
 import type { CatchUp } from '../order/catch_up.js';
 import type { Pacing } from '../order/pacing.js';
-import { pause, settlesWithin } from '../timers.js';
+import { Alarm, settlesWithin } from '../timers.js';
 import type { Result } from '../types.js';
 import type { Finders } from './finders.js';
 import type { LetterStore, Taken } from './letter_store.js';
@@ -60,7 +60,7 @@ export class RetryLoop<Tx> implements Loop {
   private leftToTake: number;
   /** The letters that have been taken, and whose tries have not ended. */
   private taken = 0;
-  private alarm = new AbortController();
+  private readonly alarm = new Alarm();
   /** Suspects run one at a time, so that the one that kills the process is soon found alone. */
   private isSuspectRunning = false;
   private headStartEnds = 0;
@@ -79,7 +79,7 @@ export class RetryLoop<Tx> implements Loop {
 
   /** Has the loop look again at once, even if it is looking right now. */
   wake(): void {
-    this.alarm.abort();
+    this.alarm.ring();
   }
 
   async run(): Promise<void> {
@@ -89,7 +89,7 @@ export class RetryLoop<Tx> implements Loop {
     while (!shutdown.signal.aborted) {
       if (await this.startDueLetters() > 0) continue;
       if (this.pass) break;
-      await pause(deadlines.allow(this.needsMs) ? POLL_MS : Infinity, this.alarm.signal);
+      await this.alarm.wait(deadlines.allow(this.needsMs) ? POLL_MS : Infinity);
     }
     slots.pauseRetries(0);
   }
@@ -118,12 +118,12 @@ export class RetryLoop<Tx> implements Loop {
   private async take(howMany: number): Promise<Taken[]> {
     const { letters, catchUp, service: { deadlines, shutdown, health } } = this.parts;
     if (shutdown.signal.aborted || this.leftToTake === 0) return [];
-    if (this.alarm.signal.aborted) this.alarm = new AbortController();
     if (!deadlines.allow(this.needsMs)) return [];
     const [askedAt, wasIdle] = [performance.now(), this.taken === 0];
     const mayRisk = !this.isSuspectRunning && performance.now() >= this.headStartEnds;
     catchUp.takeBegins();
-    const poll = this.polls.watch(unsampled(() => letters.take(howMany, mayRisk ? 1 : 0, this.pass?.leaseMs)));
+    const poll = this.polls.watch(unsampled(
+      () => letters.take(howMany, mayRisk ? 1 : 0, { leaseMs: this.pass?.leaseMs, isFrequent: !wasIdle })));
     const taken = await (this.pass ? poll : health.watchPoll(poll));
     if (!taken) return [];
     this.leftToTake -= taken.length;
