@@ -5,6 +5,7 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../support", $FindBin::RealBin;
+use IdemExamples qw(example);
 use IdemRelease qw(release_node switch_to_this_build);
 use IdemTest;
 use PostgreSQL::Test::Utils;
@@ -12,6 +13,7 @@ use Test::More;
 
 my $node = release_node('autovacuum = off');
 my $update = 'ALTER EXTENSION idem_inbox UPDATE;';
+my $recompute = example('docs/operations/older-versions.md', 'causes') =~ s/\binbox\.//gr;
 
 # Before 1.7, maintenance stored the sum of the segments' records even if one segment had lost its row.
 my $packed = q{
@@ -47,7 +49,8 @@ my %cases = (
 			qq{$update SELECT idem_undo_dismissal(consumer, dismissed_at) FROM idem_dismissals;
 			   SELECT string_agg(cause, ', ' ORDER BY cause) FROM idem_causes} => qr/\A1\nstatus code 501, status code 502, status code 503\z/ ],
 		[ 'too many causes to recompute', q{SELECT count(idem_fail(i, 'c', 'status code 500', 'x')) FROM generate_series(1, 10001) i},
-			"$update SELECT cause, messages FROM idem_causes" => qr/\Astatus code \*\|10001.*WARNING: +too many failures/s ] ],
+			"$update SELECT cause, messages FROM idem_causes" => qr/\Astatus code \*\|10001.*WARNING: +too many failures.*"Causes" in docs\/operations\/failures.md/s,
+			"$recompute SELECT cause, messages FROM idem_causes" => qr/\Astatus code 500\|10001\z/ ] ],
 	'1.5' => [
 		[ 'a cause without its root', q{
 			SELECT FROM unnest(ARRAY['A', 'B']) root, idem_fail(root, 'c', E'status 500\nCaused by: ' || root, 'x');
