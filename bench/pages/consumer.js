@@ -43,11 +43,12 @@ const libraries = {
     return { db, work, check, withTable };
   },
 
-  async prisma8(connectionString) {
+  async prisma8(url) {
     const { defineContract, postgres18, postgresDriver } = await import('@prisma/orm-postgres/contract-builder');
     const { default: postgres } = await import('@prisma/orm-postgres/runtime');
     const contract = defineContract({ requiredCapabilities: [...postgres18, ...postgresDriver] }, () => ({ models: {} }));
-    const db = postgres({ contract, pg: new Pool({ connectionString }), verifyContractSignature: false });
+    // With a pool of ours, each transaction would take a round trip for the session's settings.
+    const db = postgres({ contract, url, verifyContractSignature: false });
     const execute = (tx, statement) => tx.execute(statement.affectedCount().build());
     const work = (tx, id) => execute(tx, db.raw.sql`INSERT INTO shipment VALUES (${id})`);
     const check = (tx) => execute(tx, db.raw.sql`SELECT 1`);
