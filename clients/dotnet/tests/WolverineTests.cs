@@ -80,7 +80,7 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
 
     public static class Handlers
     {
-        public static async Task Handle(Order order, Repository orders, IMessageBus bus, Failures failures)
+        public static async Task Handle(Order order, Repository orders, IMessageContext bus, Failures failures)
         {
             var row = orders.Add(new Row { Consumer = order.Consumer, OrderId = 1 });
             if (order.Plan.Contains("event"))
@@ -89,6 +89,8 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
                 await bus.PublishAsync<object>(order.Plan == "relayed" ? new Announcement() : new Notice());
             if (order.Plan is "sequel" or "aside")
                 await bus.PublishAsync<object>(order.Plan == "aside" ? new Aside(order.Consumer) : new Sequel(order.Consumer));
+            if (order.Plan.Contains("reschedule"))
+                await bus.ReScheduleCurrentAsync(DateTimeOffset.UtcNow.AddYears(1));
             if (order.Plan.Contains("nested"))
                 await bus.InvokeAsync(new Relay(order.Consumer, "invoke, return"));
             Task Invoke() => bus.InvokeAsync(new Reservation(order.Consumer, order.Plan));
@@ -173,8 +175,10 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
             options.UseIdemInbox<Shop>();
             options.LocalQueueFor<Aside>().BufferedInMemory();
             options.Services.AddDbContext<Ledger>(ledger => ledger.UseNpgsql(Server.Name), optionsLifetime: ServiceLifetime.Singleton);
+            // The store's own commits do not wait for an absent standby.
             if (setup != "no store")
-                options.PersistMessagesWithPostgresql(setup == "store elsewhere" ? Database.Name : Server.Name, "wolverine");
+                options.PersistMessagesWithPostgresql(
+                    $"{(setup == "store elsewhere" ? Database.Name : Server.Name)};Options=-c synchronous_commit=local", "wolverine");
             if (setup == "sent inline")
                 confirmations.SendInline();
             if (setup is "never durable" or "relayed")
@@ -186,13 +190,13 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
                 options.Services.AddDbContextPool<Shop>(Connect);
             else if (setup == "plain")
                 options.Services.AddDbContext<Shop>(Connect, optionsLifetime: ServiceLifetime.Singleton);
-            else if (setup != "outbox")
+            else if (setup is not ("outbox" or "eager"))
                 options.Services.AddDbContext<Shop>(Connect);
             else
             {
                 confirmations.UseDurableOutbox();
                 options.Services.AddDbContextWithWolverineIntegration<Shop>(Connect);
-                options.UseEntityFrameworkCoreTransactions(TransactionMiddlewareMode.Lightweight);
+                options.UseEntityFrameworkCoreTransactions(setup == "eager" ? TransactionMiddlewareMode.Eager : TransactionMiddlewareMode.Lightweight);
                 options.Policies.AutoApplyTransactions();
                 options.PublishDomainEventsFromEntityFrameworkCore<Row>(row => row.Events);
             }
@@ -443,24 +447,29 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
         await host.StopAsync();
     }
 
-    [Fact]
-    public async Task Its_middlewares_commit_fails_the_try_if_it_outlasts_the_wait_for_a_standby()
+    // In its eager mode, Wolverine swallows the error of a commit that it finds to have succeeded, but the try still fails.
+    [Theory]
+    [InlineData("outbox", "event")]
+    [InlineData("outbox", "event, reschedule")]
+    [InlineData("eager", "")]
+    public async Task Its_middlewares_commit_fails_the_try_if_it_outlasts_the_wait_for_a_standby(string setup, string plan)
     {
         await using var input = await TestQueue.CreateAsync();
         await using var output = await TestQueue.CreateAsync();
-        using var host = await StartAsync(input, output, "outbox", settings: "Command Timeout=1");
+        using var host = await StartAsync(input, output, setup, settings: "Command Timeout=1");
         await Server.AskAsync($"SELECT {Edition.Quoted}.idem_register('{input.Name}')");
         await using (await AbsentStandby.NameAsync(Server))
             await Wait.UntilAsync(async () =>     // on a busy machine, a statement before the commit can time out too
             {
-                await input.PublishAsync($"{Guid.NewGuid()}", $$"""{"Consumer": "{{Name}}", "Plan": "event"}""");
+                await input.PublishAsync($"{Guid.NewGuid()}", $$"""{"Consumer": "{{Name}}", "Plan": "{{plan}}"}""");
                 await input.TakeDeadAsync();
                 return await Orders() != "";
             });
         await host.StopAsync();
         Assert.Equal(("1", 0u), (await Orders(), (await output.CountAsync()).Item1));
         // Its event has committed too, and waits for Wolverine's recovery.
-        Assert.NotNull(await Server.AskAsync($"DELETE FROM wolverine.wolverine_outgoing_envelopes WHERE destination LIKE '%{output.Name}' RETURNING id"));
+        Assert.Equal(plan != "", null != await Server.AskAsync(
+            $"DELETE FROM wolverine.wolverine_outgoing_envelopes WHERE destination LIKE '%{output.Name}' RETURNING id"));
     }
 
     [Theory]
