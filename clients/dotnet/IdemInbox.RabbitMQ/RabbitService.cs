@@ -59,7 +59,8 @@ internal sealed partial class RabbitService(
             }
             catch (Exception error)
             {
-                if (!stopping.IsCancellationRequested)
+                // A runner that has stopped, or whose start has failed, reports that itself.
+                if (!stopping.IsCancellationRequested && runner.Status.State != RunnerState.Stopped)
                     runner.ReportSourceError(error, source);
             }
             await Task.Delay(ReconnectDelay, stopping.Token)

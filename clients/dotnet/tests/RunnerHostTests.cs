@@ -43,6 +43,18 @@ public class RunnerHostTests(PortableEdition edition) : RunnerBase(edition)
     }
 
     [Fact]
+    public async Task A_refused_start_is_not_blamed_on_the_broker()
+    {
+        await using var app = Build(services => services
+            .AddIdemInboxRunner(Name, Reserves, (_, options) => (options.StartInBackground, options.Schema) = (true, "nowhere"))
+            .FromRabbitMQ(TestQueue.Url, "unused"));
+        await app.StartAsync();
+        await Wait.UntilAsync(async () => Lines("nowhere").Length > 0);
+        await app.StopAsync();
+        Assert.Empty(Lines("waiting for the broker"));
+    }
+
+    [Fact]
     public async Task A_deploy_lets_requests_and_effects_finish()
     {
         TaskCompletionSource requested = new(), mailing = new();
