@@ -7,8 +7,6 @@ namespace IdemInbox;
 // Fails the try of a bus's handler that mistakes another DbContext for the one that commits with the claim.
 internal sealed class OtherContexts(DbContext own, IServiceProvider scope)
 {
-    private const string Option = "If this is intended, set IdemInboxOptions.AllowUnsavedChanges.";
-
     private static readonly ScopedContexts WithoutRegistrations = new(null);
 
     // Whether each one's last save has written nothing. What it then has left is the handler's affair, such as a row
@@ -16,10 +14,6 @@ internal sealed class OtherContexts(DbContext own, IServiceProvider scope)
     private readonly ConcurrentDictionary<UntypedContext, bool> others = [];
     private readonly bool isAllowed = InboxOfDbContext.OptionsOf(own)?.AllowUnsavedChanges == true;
     private volatile Exception? refusal;
-
-    private string Remedy => $"Use the scope's {own.GetType().Name}, not one from a factory. " +
-        $"Register {own.GetType().Name} as scoped, and any interface with " +
-        $"AddScoped<TInterface>(scope => scope.GetRequiredService<{own.GetType().Name}>()).";
 
     // A listener for ContextEvents. It refuses a write before that can commit by itself.
     public void Note(UntypedContext context, ContextEvent happened)
@@ -33,7 +27,7 @@ internal sealed class OtherContexts(DbContext own, IServiceProvider scope)
         if (happened == ContextEvent.WillWrite && context.Type == own.GetType()
             && !((DbContext)context.Instance).WorksOn(own.Database.GetDbConnection()))
             throw refusal = new InvalidOperationException(
-                $"The handler writes through a second instance of {context.Type.Name}, which a retry would repeat. {Remedy} {Option}");
+                $"The handler writes through {context.NameBeside(own.GetType())}, which a retry would repeat. {Remedy(context)}");
     }
 
     // After the handler, which may have caught the refusal. savedByBus: a context that the bus has yet to save.
@@ -45,10 +39,10 @@ internal sealed class OtherContexts(DbContext own, IServiceProvider scope)
         foreach (var (context, hasFailedToSave) in others)
             if (!hasFailedToSave && context.Instance != savedByBus
                 && scoped!.DroppedStates(context, scope, own.ChangeTracker.Entries().Select(entry => entry.Entity)).Length > 0)
-                throw new InvalidOperationException(context.Type == own.GetType()
-                    ? $"The handler left unsaved changes in a second instance of {context.Type.Name}. {Remedy} {Option}"
-                    : $"The handler left unsaved changes in {context.Type.Name}. To commit them with the claim, first pass " +
-                        $"the connection and transaction of {own.GetType().Name} to its Database.SetDbConnection() and UseTransaction(), " +
-                        $"and then call its SaveChangesAsync(). Without those, a save commits by itself, and a retry repeats it. {Option}");
+                throw new InvalidOperationException(
+                    $"The handler left unsaved changes in {context.NameBeside(own.GetType())}. {Remedy(context)}");
     }
+
+    private string Remedy(UntypedContext context) =>
+        $"{context.RemedyBeside(own.GetType())} If this is intended, set IdemInboxOptions.AllowUnsavedChanges.";
 }

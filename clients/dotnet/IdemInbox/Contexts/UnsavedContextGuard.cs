@@ -116,17 +116,8 @@ internal sealed partial class UnsavedContextGuard(IServiceCollection services, s
 
         private bool IsSecondInstance(UntypedContext context) => context.Type == own?.Type;
 
-        private string NameOf(UntypedContext context) =>
-            (IsSecondInstance(context) ? "a second instance of " : "") + context.Type.Name;
+        private string NameOf(UntypedContext context) => context.NameBeside(own?.Type);
 
-        private string Remedy(UntypedContext context) => own?.Type.Name switch
-        {
-            null => "To save them with the claim, register it with " +
-                $"AddIdemInboxRunner<{context.Type.Name}, THandler>() from IdemInbox.EntityFrameworkCore.",
-            var name when IsSecondInstance(context) => $"Use the scope's {name}, not one from a factory. " +
-                $"Register {name} as scoped, and any interface with AddScoped<TInterface>(scope => scope.GetRequiredService<{name}>()).",
-            var name => $"Only {name} is saved with the claim. For another context, first pass the connection and transaction of {name} " +
-                "to its Database.SetDbConnection() and UseTransaction(), and then call its SaveChangesAsync().",
-        } + " If this is intended, set AllowUnsavedChanges.";
+        private string Remedy(UntypedContext context) => $"{context.RemedyBeside(own?.Type)} If this is intended, set AllowUnsavedChanges.";
     }
 }
