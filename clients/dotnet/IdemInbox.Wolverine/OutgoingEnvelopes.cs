@@ -21,6 +21,9 @@ internal sealed partial class OutgoingEnvelopes(MessageContext messages)
 
     private MessageContext Messages => messages;
 
+    // A message that a crash just after the commit would lose.
+    public Envelope? AtRisk => messages.Outstanding.FirstOrDefault(envelope => MustBeStored(envelope) && !IsDurable(envelope));
+
     // Without an outbox, a context is its own transaction.
     private IEnvelopeTransaction? Outbox => messages.Transaction is MessageContext ? null : messages.Transaction;
 
@@ -56,7 +59,7 @@ internal sealed partial class OutgoingEnvelopes(MessageContext messages)
     // The redelivery after a crash is a duplicate, so a message that is only in memory at the commit would be lost.
     public void RequireDurable()
     {
-        if (messages.Outstanding.FirstOrDefault(envelope => MustBeStored(envelope) && !IsDurable(envelope)) is { } envelope)
+        if (AtRisk is { } envelope)
             throw Unstorable(envelope, !CanBeDurable(envelope)
                 ? "That endpoint has no durable mode, so send to it from the handler of a durable local queue."
                 : messages.Storage is NullMessageStore
@@ -110,7 +113,8 @@ internal sealed partial class OutgoingEnvelopes(MessageContext messages)
         $"The handler sends {envelope.MessageType} to {envelope.Destination}, which cannot be stored with the claim, " +
         $"so a crash could lose it. {remedy}");
 
-    // Whoever waits for a reply has a timeout. SignalR's replies go to the listener's own address.
+    // The sender chooses a reply's address, so a reply is stored if it can be, and never refused.
+    // SignalR's replies go to the listener's own address.
     private bool MustBeStored(Envelope envelope) =>
         !envelope.IsResponse && envelope.Destination != messages.Envelope?.ReplyUri && (SafeEndpoints.IsInProcess(envelope.Destination)
             ? IsDurable(envelope) && SafeEndpoints.IsMadeDurable(AgentOf(envelope).Endpoint, messages.Runtime)

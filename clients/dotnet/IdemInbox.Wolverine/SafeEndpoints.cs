@@ -1,3 +1,4 @@
+using System.Text.RegularExpressions;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Options;
 using Wolverine.Configuration;
@@ -9,7 +10,7 @@ namespace IdemInbox;
 
 // Replaces the transports' defaults that lose or repeat messages, and refuses the listeners that still would.
 // Wolverine applies an endpoint's own configuration after all policies, so what the application has chosen stays.
-internal sealed class SafeEndpoints(UnclaimedHandlers unclaimed) : IEndpointPolicy
+internal sealed partial class SafeEndpoints(UnclaimedHandlers unclaimed) : IEndpointPolicy
 {
     public static bool IsInProcess(Uri? address) => address?.Scheme is null or "local" or "stub";
 
@@ -27,7 +28,7 @@ internal sealed class SafeEndpoints(UnclaimedHandlers unclaimed) : IEndpointPoli
         var hasStore = runtime.Storage is not NullMessageStore;
         // A buffered listener acknowledges first, and only a durable endpoint's messages can be stored with a claim.
         var isBuffered = endpoint is { IsListener: true, Mode: EndpointMode.BufferedInMemory };
-        if (hasStore && (isBuffered || endpoint.Subscriptions.Count > 0) && endpoint.SupportsMode(EndpointMode.Durable))
+        if (hasStore && (isBuffered || MayBeSentTo(endpoint)) && endpoint.SupportsMode(EndpointMode.Durable))
             endpoint.Mode = EndpointMode.Durable;
         else if (isBuffered && endpoint.SupportsMode(EndpointMode.Inline))
             endpoint.Mode = EndpointMode.Inline;
@@ -36,6 +37,15 @@ internal sealed class SafeEndpoints(UnclaimedHandlers unclaimed) : IEndpointPoli
             endpoint.Mode = EndpointMode.Durable;   // to see whether the application chooses another mode
         _ = new AfterConfiguration(endpoint, () => Check(endpoint, runtime, lacksStore));
     }
+
+    // A reply may go to any address. One that is stored for a temporary queue could outlive that, and never be sent.
+    // A listener shares its mode with its sender, and an inline one would lose its order for a reply that may never come.
+    private static bool MayBeSentTo(Endpoint endpoint) =>
+        endpoint.Subscriptions.Count > 0 || (!endpoint.IsListener && !TemporaryReplyQueue().IsMatch(endpoint.Uri.ToString()));
+
+    // Wolverine too knows another process's queue for replies only by its name. The separator depends on the transport.
+    [GeneratedRegex("wolverine[-./]response", RegexOptions.IgnoreCase)]
+    private static partial Regex TemporaryReplyQueue();
 
     private void Check(Endpoint endpoint, IWolverineRuntime runtime, bool lacksStore)
     {

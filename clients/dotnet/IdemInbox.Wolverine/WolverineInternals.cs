@@ -61,7 +61,13 @@ internal static class WolverineInternals
     public static bool IsPlainTransaction(IEnvelopeTransaction? outbox) => Outbox?.IsInstanceOfType(outbox) == true;
 
     public static NpgsqlDataSource? DataSourceOf(IMessageStore store) =>
-        store.GetType().GetInterface("IMessageDatabase")?.GetProperty("DataSource")?.GetValue(store) as NpgsqlDataSource;
+        DatabaseOf(store)?.GetProperty("DataSource")?.GetValue(store) as NpgsqlDataSource;
+
+    // If it is marked already, this throws an exception at which Wolverine discards the message.
+    public static Task MarkHandledAsync(
+        DbTransaction transaction, IMessageStore store, Envelope envelope, DateTimeOffset keepUntil, CancellationToken cancellation) =>
+        (Task)(DatabaseOf(store)?.GetMethod("MarkIncomingEnvelopeAsHandledInTransactionAsync") ?? throw Unsupported())
+            .Invoke(store, [transaction.Connection, transaction, envelope, keepUntil, cancellation])!;
 
     public static IEnvelopeTransaction? OutboxIn(DbTransaction transaction, IMessageStore store) =>
         Outbox == null ? null : Activator.CreateInstance(Outbox, store, transaction) as IEnvelopeTransaction;
@@ -74,6 +80,8 @@ internal static class WolverineInternals
         return table == null ? null : Activator.CreateInstance(
             Sagas.MakeGenericType(typeof(TId), typeof(TSaga)), transaction.Connection, transaction, table) as ISagaStorage<TId, TSaga>;
     }
+
+    private static Type? DatabaseOf(IMessageStore store) => store.GetType().GetInterface("IMessageDatabase");
 
     private static NotSupportedException Unsupported() =>
         new("IdemInbox does not support this version of Wolverine. Use the one that it depends on.");
