@@ -1,16 +1,18 @@
 """A handler that ends its own transaction."""
 import asyncio
 import contextlib
+from concurrent.futures import ThreadPoolExecutor
 
 import django.db
 import psycopg
 import pytest
+import sqlalchemy
 
 from callbacks import nothing
-from drivers import Django, resolved
+from drivers import Alchemy, Django, resolved
 from idem_inbox import InvalidMessage, Message, UsageError
 from idem_inbox.psycopg import AsyncInbox, Inbox, Runner
-from servers import APP, SCHEMA
+from servers import APP, EXTENSION, SCHEMA
 
 WRITE = "INSERT INTO effect VALUES ('a')"
 
@@ -57,6 +59,20 @@ def test_a_session_refuses_every_kind_of_statement(driver, world, call, values, 
         raise ConnectionError
 
     assert (call("process", Message("a", "body"), handler).state, world.effects()) == ("parked", [])
+
+
+def test_an_engines_first_handler_does_not_disturb_another_threads_statement(world):
+    """SQLAlchemy raises an error if a listener is added while it is calling those of that event."""
+    def listener(_cursor, statement, *_):
+        if statement == "SELECT 7":
+            results.append(thread.submit(inbox.process, Message("a"), lambda *_: None).result())
+
+    with (contextlib.closing(Alchemy(EXTENSION)) as driver, ThreadPoolExecutor() as thread,
+          driver.database() as session):
+        inbox, results = driver.inbox(world.consumer), []
+        sqlalchemy.event.listen(driver.engine, "do_execute", listener)
+        assert driver.execute(session, "SELECT 7").scalar() == 7
+    assert [result.outcome for result in results] == ["claimed"]
 
 
 def test_a_task_that_waits_behind_a_rollback_is_refused(world):
