@@ -64,6 +64,10 @@ class Driver(ABC):
         """Runs the transaction's first statement, which returns at most one row of text."""
         return await self.query(loan.tx, sql, *values)
 
+    async def finish(self, loan: Any, sql: str, *values: str | bytes | None) -> Rows:
+        """Runs a statement between a handler and its COMMIT. Any column may come back as text."""
+        return await self.query(loan.tx, sql, *values)
+
     @abstractmethod
     async def query(self, tx: Any, sql: str, *values: object) -> Rows: ...
 

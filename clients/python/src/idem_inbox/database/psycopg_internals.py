@@ -1,8 +1,9 @@
 """What the runner uses of psycopg 3 beyond its public interface.
 
 That is a transaction block that sends BEGIN with its first statement, to save round trips.
-psycopg's own pipeline waits for BEGIN's answer, so this uses libpq's. If a release lacks one of
-the members that this needs, the driver uses an ordinary block, which is only slower.
+psycopg's own pipeline waits for BEGIN's answer, so this uses libpq's. Its last statement does
+without a cursor, which would more than double that statement's CPU time. If a release lacks one of
+the members that this needs, the driver uses an ordinary block and cursor, which are only slower.
 """
 from collections.abc import Awaitable, Generator, Iterator, Sequence
 from contextlib import contextmanager
@@ -38,27 +39,96 @@ def _for_libpq(sql: str, kinds: tuple[type, ...]) -> tuple[str, tuple[int, ...],
             [Format.BINARY if each == BYTEA else Format.TEXT for each in types])
 
 
-class PipelinedTransaction:
+async def _run(runtime: Runtime, connection: Any, steps: Generator[Any, Any, T]) -> T:
+    await runtime.result(connection.lock.acquire())  # as psycopg does for any statement
+    try:
+        result: T = await runtime.result(connection.wait(steps))
+        return result
+    finally:
+        connection.lock.release()
+
+
+class Statement:
+    """It goes straight to libpq, so its values and its rows are only text or bytes."""
+
     def __init__(self, connection: Any, sql: str, values: Sequence[str | bytes | None]) -> None:
         self._connection = connection
         numbered, self._types, self._formats = _for_libpq(sql, tuple(map(type, values)))
         self._query = self._encode(numbered)
         self._values = [self._encode(each) if isinstance(each, str) else each for each in values]
-        # Preparing is left to psycopg, because it deallocates all statements at a rollback.
-        names = getattr(getattr(connection, "_prepared", None), "_names", {})
-        self._name = names.get((self._query, self._types))
+
+    def run_in_transaction(self, runtime: Runtime, tx: Any) -> Awaitable[Rows | None]:
+        """Returns None if this needs a cursor. tx is the connection's handle, with its guards."""
+        return _run(runtime, tx, self._in_transaction())
+
+    def _in_transaction(self) -> Generator[Any, Any, Rows | None]:
+        if not self._can_be_sent() or getattr(self._connection, "_pipeline", True):
+            return None
+        self._send()
+        result, _ = yield from self._results(2)
+        if result.status != ExecStatus.TUPLES_OK:
+            raise self._error(result)
+        return [self._row(result, number) for number in range(result.ntuples)]
+
+    def _name(self) -> bytes | None:
+        """Preparing is left to psycopg, because it deallocates all statements at a rollback."""
+        names = getattr(getattr(self._connection, "_prepared", None), "_names", {})
+        return names.get((self._query, self._types))
+
+    def _can_be_sent(self) -> bool:
+        return bool(self._name() or self._connection.prepare_threshold is None)
+
+    def _send(self) -> None:
+        pgconn = self._connection.pgconn
+        if name := self._name():
+            pgconn.send_query_prepared(name, self._values, self._formats)
+        else:
+            pgconn.send_query_params(self._query, self._values, self._types, self._formats)
+
+    def _results(self, count: int) -> Generator[Any, Any, list[Any]]:
+        """libpq follows each statement's result with a None, which counts too.
+
+        This calls libpq less often than psycopg would. Each call may switch to another thread.
+        """
+        pgconn = self._connection.pgconn
+        yield from send(pgconn)
+        results: list[Any] = []
+        for _ in range(count):
+            while pgconn.is_busy():
+                if (yield Wait.R):
+                    pgconn.consume_input()
+            results.append(pgconn.get_result())
+        return results
+
+    def _row(self, result: Any, number: int) -> list[str | None]:
+        return [self._decode(result.get_value(number, column)) for column in range(result.nfields)]
+
+    def _error(self, result: Any) -> Exception:
+        return error_from_result(result, encoding=self._connection.info.encoding)
+
+    # Looking the encoding up is slow, and ASCII is the same in all of them.
+    def _encode(self, text: str) -> bytes:
+        return text.encode("ascii" if text.isascii() else self._connection.info.encoding)
+
+    def _decode(self, value: bytes | None) -> str | None:
+        return None if value is None else value.decode(
+            "ascii" if value.isascii() else self._connection.info.encoding)
+
+
+class PipelinedTransaction(Statement):
+    """Its statement is the transaction's first."""
 
     def is_possible(self) -> bool:
         """Not for subclasses or proxies, which may extend transaction()."""
         connection = self._connection
         return bool(IS_SUPPORTED and type(connection) in (Connection, AsyncConnection)
-                    and (self._name or connection.prepare_threshold is None)
+                    and self._can_be_sent()
                     and getattr(connection, "_num_transactions", None) == 0
                     and hasattr(connection, "lock") and not connection.lock.locked())
 
     def begin(self, runtime: Runtime) -> Awaitable[Rows | None]:
         """Returns the statement's rows, or None if a transaction is open already."""
-        return self._run(runtime, self._begin())
+        return _run(runtime, self._connection, self._begin())
 
     def run_alone(self) -> Rows | None:
         """Like begin(), but sends COMMIT too."""
@@ -73,7 +143,7 @@ class PipelinedTransaction:
                 return rows
 
     def commit(self, runtime: Runtime) -> Awaitable[None]:
-        return self._run(runtime, self._commit())
+        return _run(runtime, self._connection, self._commit())
 
     async def roll_back(self, runtime: Runtime) -> None:
         connection = self._connection
@@ -81,15 +151,6 @@ class PipelinedTransaction:
         # After a failed COMMIT, waiting for the lock would let a leftover task write first.
         if connection.pgconn.transaction_status != IDLE:
             await runtime.result(connection.rollback())
-
-    async def _run(self, runtime: Runtime, steps: Generator[Any, Any, T]) -> T:
-        connection = self._connection
-        await runtime.result(connection.lock.acquire())  # as psycopg does for any statement
-        try:
-            result: T = await runtime.result(connection.wait(steps))
-            return result
-        finally:
-            connection.lock.release()
 
     @contextmanager
     def _closed_if_interrupted(self) -> Iterator[None]:
@@ -109,10 +170,7 @@ class PipelinedTransaction:
         try:
             pgconn.enter_pipeline_mode()
             pgconn.send_query_params(self._connection._get_tx_start_command(), None)
-            if self._name:
-                pgconn.send_query_prepared(self._name, self._values, self._formats)
-            else:
-                pgconn.send_query_params(self._query, self._values, self._types, self._formats)
+            self._send()
             if commits:
                 pgconn.send_query_params(b"COMMIT", None)
             pgconn.pipeline_sync()
@@ -123,7 +181,7 @@ class PipelinedTransaction:
             raise
         if (status := row.status) not in (ExecStatus.TUPLES_OK, ExecStatus.COMMAND_OK):
             raise self._error(begun if status == ExecStatus.PIPELINE_ABORTED else row)
-        return [[self._decode(row.get_value(0, column)) for column in range(row.nfields)]]
+        return [self._row(row, 0)]
 
     def _commit(self) -> Generator[Any, Any, None]:
         if self._connection._num_transactions != 1:
@@ -136,29 +194,3 @@ class PipelinedTransaction:
         if result.status == ExecStatus.COMMAND_OK:
             raise TransactionAborted(COMMIT_ROLLED_BACK)
         raise self._error(result)
-
-    def _results(self, count: int) -> Generator[Any, Any, list[Any]]:
-        """libpq follows each statement's result with a None, which counts too.
-
-        This calls libpq less often than psycopg would. Each call may switch to another thread.
-        """
-        pgconn = self._connection.pgconn
-        yield from send(pgconn)
-        results: list[Any] = []
-        for _ in range(count):
-            while pgconn.is_busy():
-                if (yield Wait.R):
-                    pgconn.consume_input()
-            results.append(pgconn.get_result())
-        return results
-
-    def _error(self, result: Any) -> Exception:
-        return error_from_result(result, encoding=self._connection.info.encoding)
-
-    # Looking the encoding up is slow, and ASCII is the same in all of them.
-    def _encode(self, text: str) -> bytes:
-        return text.encode("ascii" if text.isascii() else self._connection.info.encoding)
-
-    def _decode(self, value: bytes | None) -> str | None:
-        return None if value is None else value.decode(
-            "ascii" if value.isascii() else self._connection.info.encoding)

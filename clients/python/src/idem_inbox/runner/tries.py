@@ -156,7 +156,7 @@ class Tries:
         done.job.check()
         done.value = await self._handler.call(done.job, loan.tx, message)
         done.job.check()
-        require_claim(await self._transactions.query_as_consumer(loan.tx, sql.finish))
+        require_claim(await self._transactions.finish(loan, sql.finish))
 
     async def fail(self, envelope: Envelope, error: Exception | None,
                    is_patient: bool = True) -> Result:
