@@ -1,6 +1,7 @@
 """Converts Kafka's records to messages and back. Ids and keys are the same as in .NET."""
 import json
 from base64 import b64encode
+from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -51,17 +52,21 @@ def to_record(outgoing: Outgoing) -> dict[str, Any]:
     if not TOPIC_NAME.fullmatch(outgoing.destination):
         raise InvalidMessage("the destination is not a valid name for a topic")
     properties = outgoing.properties
-    values = {name: [value] for name, value in headers_to_publish(outgoing).items()}
-    values |= {name: list(each) for name, each in (properties.repeated_headers or {}).items()}
-    own = {"type": properties.type, "content-type": properties.content_type,
-           "correlation_id": properties.correlation_id, "reply_to": properties.reply_to,
-           "message_id": outgoing.id}
-    values |= {name: [value] for name, value in own.items() if value is not None}
+    values: dict[str, Sequence[object]] = {}
+    for name, value in headers_to_publish(outgoing).items():
+        values[name] = [value]
+    values.update(properties.repeated_headers or ())
+    for name, own in (("type", properties.type), ("content-type", properties.content_type),
+                      ("correlation_id", properties.correlation_id),
+                      ("reply_to", properties.reply_to), ("message_id", outgoing.id)):
+        if own is not None:
+            values[name] = [own]
+    moment = properties.timestamp
     key = properties.ordering_key if properties.key is None else properties.key
     return {
         "topic": outgoing.destination, "value": outgoing.body, "key": key,
         "headers": [(name, _encode(value)) for name, each in values.items() for value in each],
-        "timestamp": max(0, ((properties.timestamp or EPOCH) - EPOCH) // MILLISECOND),  # 0 is now
+        "timestamp": max(0, (moment - EPOCH) // MILLISECOND) if moment else 0,  # 0 is now
     }
 
 
