@@ -9,6 +9,7 @@ import pytest
 import sqlalchemy
 
 from callbacks import nothing
+from conftest import World
 from drivers import Alchemy, Django, resolved
 from idem_inbox import InvalidMessage, Message, UsageError
 from idem_inbox.psycopg import AsyncInbox, Inbox, Runner
@@ -61,9 +62,9 @@ def test_a_session_refuses_every_kind_of_statement(driver, world, call, values, 
     assert (call("process", Message("a", "body"), handler).state, world.effects()) == ("parked", [])
 
 
-def test_an_engines_first_handler_does_not_disturb_another_threads_statement(world):
+def test_an_engines_first_handler_does_not_disturb_another_threads_statement(world: World) -> None:
     """SQLAlchemy raises an error if a listener is added while it is calling those of that event."""
-    def listener(_cursor, statement, *_):
+    def listener(_cursor: object, statement: str, *_: object) -> None:
         if statement == "SELECT 7":
             results.append(thread.submit(inbox.process, Message("a"), lambda *_: None).result())
 

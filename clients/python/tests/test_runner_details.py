@@ -1,9 +1,13 @@
 """What a runner keeps intact: a connection's settings, and the form of what it stores."""
+import contextlib
 import dataclasses
+from typing import Any
 
 import psycopg
 import psycopg_pool
+import pytest
 
+from conftest import World
 from idem_inbox import Message, Outgoing, Properties
 from idem_inbox.psycopg import Inbox, Runner
 from servers import APP
@@ -40,6 +44,30 @@ def test_prepared_claims_keep_settings_and_scope(world, monkeypatch):
     assert "must not commit" in world.letters()["é9"][1] and "refused" in world.dead()
     assert world.value("SELECT idem_claim('é19', $consumer, idem_fingerprint('\\x00ff'::bytea))"
                        ) == "duplicate"
+
+
+@pytest.mark.parametrize("statements, effects, retried", [
+    (["SAVEPOINT own", "ROLLBACK TO own"], ["last"], []),  # this deallocates the check
+    (["SELECT 1 / 0"], [], [True]),
+    (["ROLLBACK; BEGIN"], [], [False]),
+])
+def test_a_prepared_check_notices_what_the_handler_has_done(
+        world: World, monkeypatch: pytest.MonkeyPatch, statements: list[str], effects: list[str],
+        retried: list[bool]) -> None:
+    def handler(tx: psycopg.Connection[Any], message: Message) -> None:
+        if message.id == "last":
+            tx.execute("INSERT INTO effect VALUES ('last')")
+            with contextlib.suppress(psycopg.errors.DivisionByZero):
+                for statement in statements:
+                    tx.execute(statement)
+
+    monkeypatch.setattr("idem_inbox.database.transactions.SETTINGS_SECONDS", 600)
+    monkeypatch.setattr("idem_inbox.runtime.interface.Activities.spawn", lambda *_: None)
+    with Runner(APP, world.consumer, handler) as runner:
+        for name in [*range(10), "last"]:
+            runner.handle(Message(name, ""))
+    assert world.effects() == effects
+    assert [is_retried for is_retried, _ in world.letters().values()] == retried
 
 
 def test_an_inbox_sees_no_notes_in_what_a_runner_has_stored(world, connection):
