@@ -70,6 +70,27 @@ def test_a_prepared_check_notices_what_the_handler_has_done(
     assert [is_retried for is_retried, _ in world.letters().values()] == retried
 
 
+@pytest.mark.parametrize("earlier", [0, 10])
+def test_a_pipeline_that_is_left_open_costs_no_other_message(
+        world: World, monkeypatch: pytest.MonkeyPatch, earlier: int) -> None:
+    def handler(tx: psycopg.Connection[Any], message: Message) -> None:
+        if message.id == "open":
+            blocks.enter_context(tx.pipeline())
+        if message.id in ("open", "next"):
+            tx.execute("INSERT INTO effect VALUES (%s)", [message.id])
+
+    monkeypatch.setattr("idem_inbox.database.transactions.SETTINGS_SECONDS", 600)
+    monkeypatch.setattr("idem_inbox.runtime.interface.Activities.spawn", lambda *_: None)
+    blocks = contextlib.ExitStack()
+    with Runner(APP, world.consumer, handler) as runner:
+        for name in [*range(earlier), "open", "next"]:
+            runner.handle(Message(name, ""))
+    with contextlib.suppress(psycopg.Error):
+        blocks.close()
+    assert (world.effects(), list(world.letters())) == (["next"], ["open"])
+    assert "did not end within" not in world.letters()["open"][1]
+
+
 def test_an_inbox_sees_no_notes_in_what_a_runner_has_stored(world, connection):
     def handler(_tx, message):
         assert message.id == "sends"
