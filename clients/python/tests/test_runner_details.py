@@ -49,17 +49,20 @@ def test_prepared_claims_keep_settings_and_scope(world, monkeypatch):
 @pytest.mark.parametrize("statements, effects, retried", [
     (["SAVEPOINT own", "ROLLBACK TO own"], ["last"], []),  # this deallocates the check
     (["SELECT 1 / 0"], [], [True]),
-    (["ROLLBACK; BEGIN"], [], [False]),
+    ([b"ROLLBACK; BEGIN"], [], [False]),  # past psycopg, so that the check stays prepared
 ])
 def test_a_prepared_check_notices_what_the_handler_has_done(
-        world: World, monkeypatch: pytest.MonkeyPatch, statements: list[str], effects: list[str],
-        retried: list[bool]) -> None:
+        world: World, monkeypatch: pytest.MonkeyPatch, statements: list[str | bytes],
+        effects: list[str], retried: list[bool]) -> None:
     def handler(tx: psycopg.Connection[Any], message: Message) -> None:
         if message.id == "last":
             tx.execute("INSERT INTO effect VALUES ('last')")
             with contextlib.suppress(psycopg.errors.DivisionByZero):
                 for statement in statements:
-                    tx.execute(statement)
+                    if isinstance(statement, bytes):
+                        tx.pgconn.exec_(statement)
+                    else:
+                        tx.execute(statement)
 
     monkeypatch.setattr("idem_inbox.database.transactions.SETTINGS_SECONDS", 600)
     monkeypatch.setattr("idem_inbox.runtime.interface.Activities.spawn", lambda *_: None)
