@@ -4,6 +4,7 @@ import re
 import socket
 import subprocess
 import sys
+from collections.abc import Callable
 
 import pytest
 from queues import QUORUM, Queue, channel, column, database, enqueue, first_arrivals
@@ -131,6 +132,19 @@ def test_no_mandatory_drops_what_no_queue_takes(queue, relay):
     running = relay("--all-destinations", "--no-mandatory")
     wait_until(lambda: f'dropped_total{{sender="{queue.name}"}} 1' in running.get("/metrics")[1])
     eventually(lambda: queue.unsent("true"), {})
+
+
+def test_parked_total_counts_only_the_failures_that_park(
+        queue: Queue, relay: Callable[[], Relay]) -> None:
+    def totals() -> dict[str, str]:
+        return dict(re.findall(r"_(failures|parked)_total{.*} (\d+)", running.get("/metrics")[1]))
+
+    column("SELECT idem_set_schedule(%s, '1 hour', '1 hour')", queue.name)
+    unroutable = enqueue(queue, destination="nowhere")
+    too_large = enqueue(queue, "x" * 200_000)
+    running = relay()
+    eventually(totals, {"failures": "2", "parked": "1"})
+    assert queue.unsent("parked IS TRUE") == {unroutable: False, too_large: True}
 
 
 def test_it_takes_nothing_while_its_exchange_is_missing(queue, relay):
