@@ -33,6 +33,14 @@ INSERT INTO idem_history_block TABLE block;
 INSERT INTO idem_history_filter TABLE filter;
 TABLE problems;
 
+-- the two newer segments are in a group, which the first is not part of
+BEGIN;
+INSERT INTO idem_history_segment (segment_id, filter_keys, lowest_id, highest_id, packed_at)
+SELECT max(segment_id) + 1, 0, min(lowest_id), max(highest_id), now() FROM segment;
+UPDATE idem_history_segment SET parent_id = (SELECT max(segment_id) + 1 FROM segment) WHERE records < 5000;
+TABLE problems;
+ROLLBACK;
+
 -- a filter denies all records of the first segment
 BEGIN;
 UPDATE idem_history_segment SET lowest_id = 0, highest_id = 0 WHERE records = 5000;
