@@ -1,6 +1,8 @@
 """What a runner keeps intact: a connection's settings, and the form of what it stores."""
 import contextlib
 import dataclasses
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import psycopg
@@ -9,6 +11,7 @@ import pytest
 
 from conftest import World
 from idem_inbox import Message, Outgoing, Properties
+from idem_inbox.order.lanes import Lanes, Place
 from idem_inbox.psycopg import Inbox, Runner
 from servers import APP
 
@@ -92,6 +95,35 @@ def test_a_pipeline_that_is_left_open_costs_no_other_message(
         blocks.close()
     assert (world.effects(), list(world.letters())) == (["next"], ["open"])
     assert "did not end within" not in world.letters()["open"][1]
+
+
+def test_a_copy_that_has_waited_leaves_a_failed_message_to_the_dispatcher(
+        world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first copy is forgotten, so that the one that waits for it has committed too."""
+    class WatchedLanes(Lanes):
+        def join(self, place: Place) -> None:
+            super().join(place)
+            if place.is_waiting:
+                is_waiting.set()
+
+    def publish(outgoing: Outgoing) -> None:
+        calls.append(outgoing.body)
+        is_publishing.set()
+        is_waiting.wait(60)
+        raise ConnectionError
+
+    calls: list[bytes] = []
+    is_publishing, is_waiting = threading.Event(), threading.Event()
+    monkeypatch.setattr("idem_inbox.outbox.handler_outbox.Lanes", WatchedLanes)
+    world.execute("SELECT idem_set_schedule($consumer, '1 hour', '1 hour')")
+    with (Runner(APP, world.consumer, lambda _, message: message.send("out", message.body),
+                 publish=publish, slots=2) as runner, ThreadPoolExecutor() as thread):
+        first = thread.submit(runner.handle, Message("a", "first"))
+        assert is_publishing.wait(60)
+        world.execute("SELECT idem_forget('a', $consumer)")
+        runner.handle(Message("a", "second"))
+        first.result()
+    assert is_waiting.is_set() and calls.count(b"first") == 1
 
 
 def test_an_inbox_sees_no_notes_in_what_a_runner_has_stored(world, connection):
