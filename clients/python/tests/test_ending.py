@@ -49,6 +49,19 @@ def test_a_write_after_a_rollback_is_refused(driver, world, call):
     assert call("process", Message("b"), nothing).outcome == "claimed"
 
 
+@pytest.mark.parametrize("driver", ["psycopg-extension"], indirect=True)
+def test_a_send_after_a_rollback_is_refused_like_a_write(driver, world):
+    """It does not pass through the handler's handle of the connection."""
+    def handler(tx, message):
+        tx.execute("ROLLBACK")
+        with contextlib.suppress(Exception):
+            inbox.send(tx, message, "out", "body")
+        raise ConnectionError
+
+    inbox = driver.inbox(world.consumer)
+    assert inbox.process(Message("a", "body"), handler).state == "parked"
+
+
 @pytest.mark.parametrize("driver", ["sqlalchemy-portable"], indirect=True)
 @pytest.mark.parametrize("values, options", [([(1,), (2,)], {}), (None, {"no_parameters": True})])
 def test_a_session_refuses_every_kind_of_statement(driver, world, call, values, options):
