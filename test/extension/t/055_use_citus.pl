@@ -2,7 +2,7 @@
 # makes the commit atomic is left to "make check-citus".
 #
 # Subject: citus
-# Depth: quick
+# Depth: full
 
 use strict;
 use warnings;

@@ -2,7 +2,7 @@
 # idem_health() names such an object, and its hint removes it.
 #
 # Subject: privileges
-# Depth: quick
+# Depth: full
 
 use strict;
 use warnings;

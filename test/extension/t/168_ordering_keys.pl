@@ -1,7 +1,7 @@
 # Ordering keys under concurrency, behind backlogs and in copies of the database, in both editions.
 #
 # Subject: outbox
-# Depth: quick
+# Depth: full
 # Tags: no-coverage
 
 use strict;

@@ -2,7 +2,7 @@
 # lasts.  094_checklist.pl has the ordinary path, and 231_other_roles.pl makes every call with it.
 #
 # Subject: setup privileges
-# Depth: quick
+# Depth: full
 
 use strict;
 use warnings;

@@ -2,7 +2,7 @@
 # retention is 14 days, and a step counts at most ten naptimes, which are 30 hours.
 #
 # Subject: maintenance
-# Depth: quick
+# Depth: full
 # Tags: host no-sanitizer coverage
 # Packages: faketime
 

@@ -1,7 +1,7 @@
 # idem_health() names the foreign keys and the added columns that do harm, and no others.
 #
 # Subject: health
-# Depth: quick
+# Depth: full
 
 use strict;
 use warnings;

@@ -3,7 +3,7 @@
 # test/upgrade/foreign_code.pl does the update on each release's own build.
 #
 # Subject: privileges update
-# Depth: quick
+# Depth: full
 # Tags: host coverage
 
 use strict;

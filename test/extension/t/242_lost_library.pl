@@ -1,7 +1,7 @@
 # After a crash, the library no longer loads.  The steps of docs/operations/exit.md lose no record.
 #
 # Subject: move
-# Depth: quick
+# Depth: full
 
 use strict;
 use warnings;

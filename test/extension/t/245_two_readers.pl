@@ -2,7 +2,7 @@
 # portable/without-library.sql in step with the format that the library writes.
 #
 # Subject: history move
-# Depth: quick
+# Depth: full
 
 use strict;
 use warnings;

@@ -1,7 +1,7 @@
 # The move without the library refuses an inbox that it cannot read whole, and then changes nothing.
 #
 # Subject: move
-# Depth: quick
+# Depth: full
 
 use strict;
 use warnings;
