@@ -83,7 +83,7 @@ check_copies(const Check *check, const List *nodes, const IdemNode *except,
 		IdemNode   *node = lfirst(lc);
 		int			found;
 
-		if (node->id <= known->id || node == except)
+		if (node == except || node->id <= known->id)
 			continue;
 		found = idem_filter_select(node, keys, count, admitted);
 		if (node->is_group)
