@@ -5,7 +5,7 @@ import time
 import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any
 
 from idem_inbox import Message
@@ -33,7 +33,8 @@ def measuring() -> Iterator[None]:
     print(MESSAGES / (time.perf_counter() - started), (time.process_time() - used) / MESSAGES)
 
 
-PHASES = [(new_messages(WARM_UP), nullcontext()), (new_messages(MESSAGES), measuring())]
+PHASES: list[tuple[Iterator[Message], AbstractContextManager[None]]] = [
+    (new_messages(WARM_UP), nullcontext()), (new_messages(MESSAGES), measuring())]
 
 
 def on_threads() -> None:

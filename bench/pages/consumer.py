@@ -3,6 +3,7 @@ import asyncio
 import os
 import sys
 from collections.abc import Awaitable, Callable
+from typing import Any
 from urllib.parse import urlsplit
 
 import printed
@@ -124,7 +125,8 @@ def on_sqlalchemy(url: str) -> Deliver:
 
     def with_table(message: str) -> None:
         with sessions.begin() as session:
-            if session.execute(text(claim), {"id": message}).rowcount:
+            inserted: Any = session.execute(text(claim), {"id": message})
+            if inserted.rowcount:
                 session.execute(text(work), {"id": message})
                 if checks(url):
                     session.execute(text(CHECK))
@@ -146,7 +148,8 @@ def on_async_sqlalchemy(url: str) -> Deliver:
 
     async def with_table(message: str) -> None:
         async with sessions.begin() as session:
-            if (await session.execute(text(claim), {"id": message})).rowcount:
+            inserted: Any = await session.execute(text(claim), {"id": message})
+            if inserted.rowcount:
                 await session.execute(text(work), {"id": message})
                 if checks(url):
                     await session.execute(text(CHECK))

@@ -22,7 +22,7 @@ def observe(call: Call) -> Iterator[None]:
             outcome = (result.outcome or "error").title().replace("_", "")
             messages.add(1, tags | {"idem_inbox.outcome": outcome})
             state = {"idem_inbox.state": result.state} if result.state else {}
-            verdicts.add(1, tags | {"idem_inbox.verdict": result.verdict.title()} | state)
+            verdicts.add(1, {**tags, "idem_inbox.verdict": result.verdict.title(), **state})
             if result.error:
                 span.set_status(trace.StatusCode.ERROR)
     duration.record(time.monotonic() - started, tags)
