@@ -19,6 +19,7 @@ package IdemTest;
 use strict;
 use warnings;
 
+use IdemCluster;
 use IdemPortable;
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
@@ -56,7 +57,7 @@ sub import
 sub new_node
 {
 	my ($name, %opt) = @_;
-	my $node = PostgreSQL::Test::Cluster->new($name);
+	my $node = IdemCluster->new($name);
 
 	$node->init(%{ $opt{init} // {} });
 	$node->append_conf('postgresql.conf',

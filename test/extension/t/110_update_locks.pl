@@ -17,8 +17,6 @@ $node->safe_psql('postgres', q{CREATE EXTENSION idem_inbox VERSION '1.0'});
 my $reader = $node->background_psql('postgres');
 my $admin = $node->background_psql('postgres');
 my $pid = $admin->query_safe('SELECT pg_backend_pid()');
-# Each round runs every update script, so together they can outlast a session's timeout.
-$_->set_query_timer_restart foreach $reader, $admin;
 
 foreach my $first (map { "TABLE idem_$_ LIMIT 0" } qw(generation_1 consumer ring quarantine kept failing generation))
 {

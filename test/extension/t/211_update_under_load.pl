@@ -111,7 +111,6 @@ sub stop_loop
 	sql("DELETE FROM running WHERE loop = '$name'");
 	foreach my $session (@{ $sessions{$name} })
 	{
-		$session->set_query_timer_restart;
 		$session->query('');
 		is($session->{stderr}, '', "$name: no call has failed");
 		$session->quit;

@@ -86,7 +86,6 @@ sub start_consumers
 	as('migrator', slurp_file("$fixtures/consumers.sql") . qq{
 		INSERT INTO process SELECT generate_series(0, 5), '$code' UNION SELECT 6, 'maintenance'});
 	$observer = $node->background_psql($database);
-	$observer->set_query_timer_restart;
 	$complaints = '';
 	$pgbench = IPC::Run::start(
 		[ qw(pgbench -n -c 7 -t 1000000000 -U app --random-seed=1), "-Disolation_levels=$levels",
