@@ -2,7 +2,7 @@
 # only the consumers concerned.
 #
 # Subject: backup
-# Depth: quick
+# Depth: full
 
 use strict;
 use warnings;

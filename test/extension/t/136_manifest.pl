@@ -2,7 +2,7 @@
 # refused, and it costs the same with few consumers and with many.
 #
 # Subject: consumer backup
-# Depth: quick
+# Depth: full
 
 use strict;
 use warnings;

@@ -2,7 +2,7 @@
 # privileges, its grants and its casts.
 #
 # Subject: setup
-# Depth: quick
+# Depth: full
 
 use strict;
 use warnings;

@@ -2,7 +2,7 @@
 # action waits for a backup.
 #
 # Subject: portable
-# Depth: quick
+# Depth: full
 
 use strict;
 use warnings;

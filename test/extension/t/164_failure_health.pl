@@ -2,7 +2,7 @@
 # failures, and the grants that a dump of an older version lacks.  Its hints repair both.
 #
 # Subject: letter health
-# Depth: quick
+# Depth: full
 
 use strict;
 use warnings;

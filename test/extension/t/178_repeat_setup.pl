@@ -2,7 +2,7 @@
 # turns the guards on, and leaves each consumer with its owner.
 #
 # Subject: setup backup
-# Depth: quick
+# Depth: full
 
 use strict;
 use warnings;
