@@ -64,6 +64,9 @@ foreach ([ extension => 'root', 'CREATE EXTENSION idem_inbox' ], [ portable => '
 	as($installer, q{SELECT idem_register('inventory', '120 days')});
 	as($installer, $correction);
 	is(settings_of('inventory'), '120 days|00:02:00|app|t', "$edition: an existing name keeps its own");
+	as($installer, q{SELECT idem_register('inventroy', '150 days')});
+	as($installer, $correction);
+	is(settings_of('inventory'), '150 days|00:02:00|app|t', "$edition: except for a shorter retention");
 
 	as($installer, q{CALL inbox.idem_unregister('inventroy')});
 	as($installer, q{SELECT inbox.idem_setup('{}', guards => true)});
